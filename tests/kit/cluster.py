@@ -48,13 +48,17 @@ def _die_with_parent(files_max=None):
 class Node:
     """One process, its ports and its data directory."""
 
-    def __init__(self, cluster, name, directory, seeds=None, options=()):
+    host = "127.0.0.1"
+    ready_timeout_s = READY_TIMEOUT_S
+
+    def __init__(self, cluster, name, directory, seeds=None, options=(), ports=None):
         """`seeds`: the cluster addresses of a formed cluster that it is to join; none for a first member."""
         self.cluster, self.name, self.directory = cluster, name, directory
         self.seeds, self.options = seeds, list(options)
-        self.amqp_port, self.cluster_port, self.http_port, self.metrics_port = (free_port() for _ in range(4))
+        ports = ports or [free_port() for _ in range(4)]
+        self.amqp_port, self.cluster_port, self.http_port, self.metrics_port = ports
         self.log_path = directory / f"{name}.log"
-        self.cluster_host = "127.0.0.1"
+        self.cluster_host = self.host
         self.advertised = None  # the address that other nodes dial, if not the listener's
         self.process = None
         self.paused = False
@@ -69,7 +73,7 @@ class Node:
 
     @property
     def address(self):
-        return "127.0.0.1", self.amqp_port
+        return self.host, self.amqp_port
 
     @property
     def cluster_address(self):
@@ -88,11 +92,11 @@ class Node:
             *self.wrapper, str(self.cluster.binary), "server",
             "--data-dir", str(self.data_path),
             "--node-name", self.name,
-            "--amqp-listen", f"127.0.0.1:{self.amqp_port}",
+            "--amqp-listen", f"{self.host}:{self.amqp_port}",
             "--cluster-listen", f"{self.cluster_host}:{self.cluster_port}",
             "--cluster-advertise", self.cluster_address,
-            "--http-listen", f"127.0.0.1:{self.http_port}",
-            "--metrics-listen", f"127.0.0.1:{self.metrics_port}",
+            "--http-listen", f"{self.host}:{self.http_port}",
+            "--metrics-listen", f"{self.host}:{self.metrics_port}",
         ]  # fmt: skip
         if self.cluster.secret_path:
             command += ["--cluster-secret-file", str(self.secret_path or self.cluster.secret_path)]
@@ -111,9 +115,12 @@ class Node:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
-                preexec_fn=lambda: _die_with_parent(self.files_max),
+                preexec_fn=self._before_exec,
             )
         self.paused = False
+
+    def _before_exec(self):
+        _die_with_parent(self.files_max)
 
     @property
     def data_path(self):
@@ -126,7 +133,7 @@ class Node:
 
     def ask(self, *arguments, timeout_s=120.0):
         """Runs one of the operator's commands against this node: its exit status, and what it printed."""
-        command = [str(self.cluster.binary), *arguments, "--node", f"http://127.0.0.1:{self.http_port}"]
+        command = [str(self.cluster.binary), *arguments, "--node", f"http://{self.host}:{self.http_port}"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=timeout_s, check=False)
         return done.returncode, done.stdout + done.stderr
 
@@ -171,10 +178,11 @@ class Node:
             self.process.send_signal(signal.SIGCONT)
         self.paused = False
 
-    def http(self, path, timeout_s=5.0):
+    def http(self, path, timeout_s=5.0, login=True):
         """The JSON answer of this node's HTTP API, as guest."""
-        request = urllib.request.Request(f"http://127.0.0.1:{self.http_port}{path}")
-        request.add_header("Authorization", "Basic " + base64.b64encode(b"guest:guest").decode())
+        request = urllib.request.Request(f"http://{self.host}:{self.http_port}{path}")
+        if login:
+            request.add_header("Authorization", "Basic " + base64.b64encode(b"guest:guest").decode())
         with urllib.request.urlopen(request, timeout=timeout_s) as answer:
             return json.load(answer)
 
@@ -184,7 +192,7 @@ class Node:
 
     def _passes(self, path):
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self.http_port}{path}", timeout=2.0) as answer:
+            with urllib.request.urlopen(f"http://{self.host}:{self.http_port}{path}", timeout=2.0) as answer:
                 return answer.status == 200
         except urllib.error.HTTPError as refusal:
             with refusal, contextlib.suppress(OSError):
@@ -193,13 +201,15 @@ class Node:
         except (OSError, urllib.error.URLError):
             return False
 
-    def wait_ready(self, timeout_s=READY_TIMEOUT_S):
+    def wait_ready(self, timeout_s=None):
         def probe():
             if not self.running:
                 raise RuntimeError(f"{self.name} ended with status {self.process.poll()}:\n{self.log_tail()}")
             return self.is_ready()
 
-        eventually(probe, f"{self.name} is ready to serve clients", timeout_s, every_s=0.1)
+        eventually(
+            probe, f"{self.name} is ready to serve clients", timeout_s or self.ready_timeout_s, every_s=0.1
+        )
 
     def log_tail(self, lines=40):
         try:
@@ -271,10 +281,10 @@ class Cluster:
         """The shards as any running node sees them, without the metadata group."""
         return [shard for shard in self.ask("/api/warren/shards") if shard["shard"] is not None]
 
-    def ask(self, path):
-        """The answer of any running node's HTTP API."""
+    def ask(self, path, nodes=None):
+        """The answer of the HTTP API of any of these nodes, or else of any running node."""
         last = None
-        for node in self.running():
+        for node in nodes or self.running():
             try:
                 return node.http(path)
             except (OSError, urllib.error.URLError) as error:

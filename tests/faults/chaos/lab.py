@@ -3,26 +3,18 @@ one bridge, its data on an ext4 file system of its own in a loop device. Needs r
 by `close`. Call `isolate_network` first, because every lab uses the same addresses."""
 
 import atexit
-import base64
 import contextlib
 import ctypes
 import fcntl
-import json
 import os
-import secrets
 import shutil
-import signal
 import struct
 import subprocess
 import sys
-import time
-import urllib.error
-import urllib.parse
-import urllib.request
 from pathlib import Path
 
 from kit import faketime
-from kit.wait import eventually
+from kit.cluster import Cluster, Node, _die_with_parent
 
 HERE = Path(__file__).resolve().parent
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -50,10 +42,6 @@ while True:
     os.kill(pid, signal.SIGCONT)
     time.sleep(runs)
 """
-
-
-def _die_with_parent():
-    LIBC.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
 def isolate_network():
@@ -84,97 +72,72 @@ def missing():
     return None
 
 
-class Node:
-    """One node: a namespace, an address, a disk, a process."""
+class LabNode(Node):
+    """A node in its own network namespace, with a disk and a clock that can fail."""
+
+    ready_timeout_s = 120.0
 
     def __init__(self, lab, number):
-        self.lab, self.number, self.name = lab, number, f"{lab.region or 'n'}{number}"
-        self.ip = f"{lab.network}.{number}"
+        self.number = number
+        self.host = self.ip = f"{lab.network}.{number}"
+        options = ["--guest-loopback-only", "false", *lab.options]
+        name, ports = f"{lab.region or 'n'}{number}", (AMQP, CLUSTER, HTTP, METRICS)
+        super().__init__(lab, name, lab.directory, options=options, ports=ports)
         self.namespace, self.veth = f"{lab.tag}n{number}", f"{lab.tag}v{number}"
         self.interface = f"{lab.tag}i{number}"
         self.image, self.mount = lab.images / f"{lab.tag}n{number}.img", lab.directory / f"n{number}"
         self.data = self.mount / "data"
-        self.log_path = lab.directory / f"n{number}.log"
         self.control = lab.directory / f"n{number}.fault"
         self.clock = lab.directory / f"n{number}.clock"
-        self.process, self.paused, self.starver, self.loop = None, False, None, None
-        self.environment = {}
+        self.starver, self.loop = None, None
+        # As in production, a node without data first waits for an existing cluster.
+        self.variables = {}
 
     def __repr__(self):
         return self.name
 
     @property
-    def address(self):
-        return self.ip, AMQP
-
-    @property
-    def running(self):
-        return self.process is not None and self.process.poll() is None
+    def data_path(self):
+        return self.data
 
     # The process.
 
     def start(self):
-        """Starts it; does not wait."""
-        assert not self.running, f"{self.name} runs already"
-        lab = self.lab
-        command = [
-            str(lab.binary), "server", "--data-dir", str(self.data), "--node-name", self.name,
-            "--amqp-listen", f"{self.ip}:{AMQP}", "--cluster-listen", f"{self.ip}:{CLUSTER}",
-            "--cluster-advertise", f"{self.ip}:{CLUSTER}", "--http-listen", f"{self.ip}:{HTTP}",
-            "--metrics-listen", "none", "--guest-loopback-only", "false",
-            "--seeds", ",".join(f"{n.ip}:{CLUSTER}" for n in lab.nodes), "--expect", str(len(lab.nodes)),
-            "--cluster-secret", lab.secret, *lab.options,
-        ]  # fmt: skip
-        environment = {**os.environ, **self.environment}
-        preload = []
+        lab, preload = self.cluster, []
         if lab.faultdisk:
             self.disk("well")
             preload.append(str(lab.faultdisk))
-            environment |= {"WARREN_FAULTDISK": str(self.control), "WARREN_FAULTDISK_DIR": f"{self.mount}/"}
+            self.variables |= {
+                "WARREN_FAULTDISK": str(self.control),
+                "WARREN_FAULTDISK_DIR": f"{self.mount}/",
+            }
         if self.clock.exists():
             preload.append(str(lab.faketime))
-            environment |= {
+            self.variables |= {
                 "FAKETIME_TIMESTAMP_FILE": str(self.clock), "FAKETIME_NO_CACHE": "1",
                 "DONT_FAKE_MONOTONIC": "1",
                 "FAKETIME_DONT_FAKE_MONOTONIC": "1",
             }  # fmt: skip
         if preload:
-            environment["LD_PRELOAD"] = ":".join(preload)
-        namespace = os.open(f"/run/netns/{self.namespace}", os.O_RDONLY | os.O_CLOEXEC)
+            self.variables["LD_PRELOAD"] = ":".join(preload)
+        super().start()
 
-        def enter():
-            _die_with_parent()
+    def _before_exec(self):
+        super()._before_exec()
+        self.enter_namespace()
+
+    def enter_namespace(self):
+        """Moves the calling thread to the node's network namespace."""
+        namespace = os.open(f"/run/netns/{self.namespace}", os.O_RDONLY)
+        try:
             if LIBC.setns(namespace, CLONE_NEWNET) != 0:
-                raise OSError(ctypes.get_errno(), "setns")
-
-        with open(self.log_path, "ab") as log:
-            log.write(f"--- start {time.strftime('%H:%M:%S')}\n".encode())
-            log.flush()
-            self.process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment, preexec_fn=enter
-            )
-        os.close(namespace)
-        self.paused = False
+                raise OSError(ctypes.get_errno(), f"failed to enter the namespace of {self}")
+        finally:
+            os.close(namespace)
 
     def runs(self, binary):
         """Whether its process is that program."""
         return Path(f"/proc/{self.process.pid}/exe").samefile(binary)
-
-    def kill(self):
-        """`kill -9`."""
-        self.process.kill()
-        self.process.wait()
-        self.paused = False
-
-    def stop(self, timeout_s=60.0):
-        """SIGTERM; returns the exit status."""
-        self.resume()
-        self.process.terminate()
-        return self.process.wait(timeout=timeout_s)
-
-    def pause(self):
-        self.process.send_signal(signal.SIGSTOP)
-        self.paused = True
 
     def starve(self, run_s=0.01, rest_s=0.19):
         """It gets the processor for a moment only, again and again, as if others took it, until `resume`."""
@@ -188,49 +151,19 @@ class Node:
             self.starver.kill()
             self.starver.wait()
             self.starver = None
-        if self.paused and self.running:
-            self.process.send_signal(signal.SIGCONT)
-        self.paused = False
-
-    # What it says.
-
-    def http(self, path, timeout_s=3.0, login=True):
-        request = urllib.request.Request(f"http://{self.ip}:{HTTP}{path}")
-        if login:
-            request.add_header("Authorization", "Basic " + base64.b64encode(b"guest:guest").decode())
-        with urllib.request.urlopen(request, timeout=timeout_s) as answer:
-            return json.load(answer)
+        super().resume()
 
     def set_memory_watermark(self, size):
-        command = [self.lab.binary, "rabbitmqctl", "set_vm_memory_high_watermark", "absolute", size]
+        command = [self.cluster.binary, "rabbitmqctl", "set_vm_memory_high_watermark", "absolute", size]
         run(*command, env={**os.environ, "WARREN_DATA_DIR": str(self.data)}, timeout=30)
 
     def is_ready(self):
+        """Whether it serves clients. A node of a standby or of a fenced cluster does not."""
         try:
-            self.http("/api/health/checks/ready-to-serve-clients", login=False)
+            self.http("/api/health/checks/ready-to-serve-clients", timeout_s=3.0, login=False)
             return True
-        except (OSError, urllib.error.URLError):
-            return False
-
-    def wait_ready(self, timeout_s=120.0):
-        def probe():
-            if not self.running:
-                raise RuntimeError(f"{self.name} ended with {self.process.poll()}:\n{self.log_tail()}")
-            return self.is_ready()
-
-        eventually(probe, f"{self.name} is ready", timeout_s, every_s=0.1)
-
-    def log_tail(self, lines=30):
-        try:
-            return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-lines:])
         except OSError:
-            return ""
-
-    def resident_bytes(self):
-        for line in Path(f"/proc/{self.process.pid}/status").read_text().splitlines():
-            if line.startswith("VmRSS:"):
-                return int(line.split()[1]) * 1024
-        return 0
+            return False
 
     # Its disk.
 
@@ -275,11 +208,6 @@ class Node:
         """Mounts the disk again, which replays its journal. The process is to be started then."""
         self._mount()
 
-    def wipe(self):
-        """An empty data directory."""
-        assert not self.running
-        shutil.rmtree(self.data, ignore_errors=True)
-
     def free_bytes(self):
         return shutil.disk_usage(self.mount).free
 
@@ -307,16 +235,15 @@ class Node:
         draft.rename(self.clock)
 
 
-class Lab:
-    """One cluster with its network and disks; a context manager.
+class Lab(Cluster):
+    """One cluster with its network and disks. As a context manager, it creates those and starts no node.
 
     With `disk_mb=None`, the nodes use plain directories, and disk faults are unavailable. `region`, one of
     `REGIONS`, lets a process have two labs."""
 
     def __init__(self, binary, directory, size=3, disk_mb=2048, options=(), region=""):
-        self.binary, self.directory, self.options = Path(binary), Path(directory), list(options)
-        self.directory.mkdir(parents=True, exist_ok=True)
-        self.region, self.disk_mb, self.secret = region, disk_mb, secrets.token_hex(16)
+        super().__init__(binary, directory, size=0)
+        self.region, self.disk_mb, self.options = region, disk_mb, list(options)
         self.tag = f"wc{os.getpid()}{region[:1]}"
         self.network = f"10.213.{1 + REGIONS.index(region) if region else 0}"
         self.bridge, self.table = f"{self.tag}b", f"{self.tag}t"
@@ -324,7 +251,7 @@ class Lab:
         memory = Path("/dev/shm")
         roomy = disk_mb and memory.is_dir() and shutil.disk_usage(memory).free > size * disk_mb << 20
         self.images = memory if roomy else self.directory
-        self.nodes = [Node(self, number) for number in range(1, size + 1)]
+        self.nodes = [LabNode(self, number) for number in range(1, size + 1)]
         self.faultdisk = self._build_faultdisk() if disk_mb else None
         self.faketime = faketime.LIBRARY
 
@@ -351,22 +278,15 @@ class Lab:
     def __exit__(self, *_):
         self.close()
 
-    def start(self):
-        for node in self.nodes:
-            node.start()
-        self.wait_ready()
-        return self
-
     def wait_ready(self):
+        """Also fails if a node has exited."""
         for node in self.nodes:
             node.wait_ready()
 
     def close(self):
         """Undoes everything, as far as it was made."""
         atexit.unregister(self.close)
-        for node in self.nodes:
-            if node.running:
-                node.kill()
+        self.destroy()
         for node in self.nodes:
             if node.loop:
                 run("umount", node.mount, check=False)
@@ -378,38 +298,8 @@ class Lab:
         run("nft", "delete", "table", "bridge", self.table, check=False)
         run("ip", "link", "del", self.bridge, check=False)
 
-    def node(self, name):
-        return next(node for node in self.nodes if node.name == name)
-
-    def running(self):
-        return [node for node in self.nodes if node.running and not node.paused]
-
-    def addresses(self):
-        return [node.address for node in self.nodes]
-
     def others(self, *some):
         return [node for node in self.nodes if node not in some]
-
-    # What the cluster says.
-
-    def ask(self, path, nodes=None):
-        last = None
-        for node in nodes or self.running():
-            try:
-                return node.http(path)
-            except (OSError, urllib.error.URLError) as error:
-                last = error
-        raise last or OSError("no node runs")
-
-    def leader_of(self, queue, timeout_s=60.0, nodes=None):
-        """The running node that leads the queue."""
-        path = "/api/queues/%2F/" + urllib.parse.quote(queue, "")
-
-        def probe():
-            leader = self.ask(path, nodes).get("leader")
-            return next((n for n in self.running() if n.name == leader), None)
-
-        return eventually(probe, f"a running node leads '{queue}'", timeout_s, every_s=0.1)
 
     # The network.
 

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from kit import amqp
 from kit.checker import Violation
+from kit.cluster import Node
 from kit.plain import operations
 from kit.plain.checks import Impact
 from kit.plain.round import Round
 
-from .lab import Node
 from .run import World
 
 RESTART = "graceful restart"
@@ -28,7 +28,7 @@ def maintenance(world: World) -> None:
             if kind == RESTART:
                 _restart(world, clients)
             else:
-                operations.drain(kind, target, world.lab.binary, target.data)
+                operations.drain(kind, target, world.lab.binary, target.data_path)
 
 
 def long_partition(world: World) -> None:
@@ -48,7 +48,7 @@ def long_partition(world: World) -> None:
             return
 
 
-def _restart(world: World, clients: Round[Node]) -> None:
+def _restart(world: World, clients: Round) -> None:
     node = clients.target
     status = node.stop()
     assert status == 0, f"{node} exited with status {status} after SIGTERM"
@@ -73,7 +73,7 @@ def _partition(world: World, node: Node) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _round(world: World, kind: str, target: Node, impact: Impact) -> Iterator[Round[Node]]:
+def _round(world: World, kind: str, target: Node, impact: Impact) -> Iterator[Round]:
     clients = Round(world.lab.nodes, target, impact, _dial)
     clients.start()
     fault = world.fault(kind, [target])
@@ -87,4 +87,4 @@ def _round(world: World, kind: str, target: Node, impact: Impact) -> Iterator[Ro
 
 
 def _dial(node: Node) -> amqp.Client:
-    return amqp.Client(node.ip, node.address[1], CONNECT_TIMEOUT_S)
+    return amqp.Client(node.host, node.address[1], CONNECT_TIMEOUT_S)

@@ -4,7 +4,6 @@ Only the link between the regions has a delay. The clients are close to both."""
 
 import contextlib
 import json
-import os
 import socket
 import subprocess
 import time
@@ -14,7 +13,7 @@ from pathlib import Path
 
 from kit.wait import eventually
 
-from .lab import CLONE_NEWNET, HTTP, LIBC, REGIONS, Lab, run
+from .lab import HTTP, REGIONS, Lab, run
 from .long_link import long_link
 
 ROUND_TRIP_S = 0.04
@@ -164,12 +163,7 @@ def within(node, function):
     """Calls a function in the node's network namespace. A socket that it creates stays there."""
 
     def call():
-        namespace = os.open(f"/run/netns/{node.namespace}", os.O_RDONLY)
-        try:
-            if LIBC.setns(namespace, CLONE_NEWNET) != 0:
-                raise OSError(f"failed to enter the namespace of {node}")
-        finally:
-            os.close(namespace)
+        node.enter_namespace()
         return function()
 
     # `setns` moves only the calling thread.

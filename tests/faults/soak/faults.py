@@ -73,7 +73,7 @@ class Fault:
     node: Node
     outage_s: float
 
-    def inject(self, deployment: Deployment, clients: Round[Node]) -> None:
+    def inject(self, deployment: Deployment, clients: Round) -> None:
         if self.kind != PARTITION:
             _INJECTORS[self.kind](self.node, self.outage_s)
             return

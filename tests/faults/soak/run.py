@@ -7,7 +7,6 @@ from collections import Counter
 from dataclasses import dataclass
 
 from kit import standby
-from kit.cluster import Node
 from kit.plain import operations
 from kit.plain.checks import Impact
 from kit.plain.round import Round
@@ -89,7 +88,7 @@ class Run:
                 )
         assert not violations, "\n".join(violations)
 
-    def _start_plain_clients(self, fault: faults.Fault) -> Round[Node]:
+    def _start_plain_clients(self, fault: faults.Fault) -> Round:
         nodes, dial = self.deployment.primary.nodes, functools.partial(dial_amqp, self.deployment)
         if fault.node in nodes:
             clients = Round(nodes, fault.node, faults.IMPACTS[fault.kind], dial)
@@ -98,7 +97,7 @@ class Run:
         clients.start()
         return clients
 
-    def _finish_plain_clients(self, clients: Round[Node]) -> None:
+    def _finish_plain_clients(self, clients: Round) -> None:
         operations.wait_for_preferred_leaders(clients.target)
         outcome = clients.finish()
         self._log(f"plain clients: {outcome.summary()}")
@@ -106,7 +105,7 @@ class Run:
         self.plain_counts.setdefault(period, Counter()).update(outcome.counts)
         assert not outcome.violations, "\n".join(map(str, outcome.violations))
 
-    def _inject(self, fault: faults.Fault, clients: Round[Node]) -> None:
+    def _inject(self, fault: faults.Fault, clients: Round) -> None:
         outage = "" if fault.kind in faults.PRIMARY_ONLY else f", for {fault.outage_s:.0f} s after detection"
         self._log(f"{fault.kind}: {self.deployment.name_of(fault.node)}{outage}")
         with self.deployment.disturbance():

@@ -1,11 +1,10 @@
-"""The base class of the plain clients' threads, and their view of a node."""
+"""The base class of the plain clients' threads."""
 
 import abc
 import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
-from typing import Any, Protocol
 
 from .. import amqp
 
@@ -13,14 +12,6 @@ from .. import amqp
 TIMEOUT_S = 60.0
 # The kit's client raises an AssertionError for an unexpected method, such as a nack or a close.
 ERRORS = (OSError, AssertionError, amqp.ClosedByPeer)
-
-
-class Node(Protocol):
-    """A node of `kit.cluster` or of the chaos lab."""
-
-    name: str
-
-    def http(self, path: str, timeout_s: float) -> Any: ...
 
 
 # Returns a new logged-in connection on which channel 1 is open.

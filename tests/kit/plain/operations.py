@@ -8,8 +8,8 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
+from ..cluster import Node
 from ..wait import eventually
-from .client import Node
 
 # Longer than every timeout that a partition starts.
 LONG_PARTITION_S = 35.0

@@ -7,14 +7,15 @@ import uuid
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .. import amqp
 from ..checker import Kind, Violation
+from ..cluster import Node
 from ..wait import eventually
 from . import checks
 from .checks import ClientKind, FlowRecord, Impact, Path
-from .client import TIMEOUT_S, Client, Node, close
+from .client import TIMEOUT_S, Client, close
 from .flows import Ends, Flow, Rebinding, RetryLoop, Rpc
 from .operations import get, wait_for_preferred_leaders
 from .probes import Owner, Probe, Route
@@ -25,8 +26,6 @@ RETRY_DELAY_MS = 300
 EXPIRES_MS = 8000
 # A node that was paused can run a declaration after the round has deleted its queues.
 ABANDONED_EXPIRES_MS = 600_000
-
-NodeT = TypeVar("NodeT", bound=Node)
 
 
 @dataclass(frozen=True)
@@ -40,14 +39,14 @@ class Outcome:
         return ", ".join(f"{name}: {count}" for name, count in self.counts.items())
 
 
-class Round(Generic[NodeT]):
+class Round:
     """Call `start`, do to `target` what `impact` says, wait for the recovery, and call `finish`.
 
     The target leads the durable queues, and hosts some of the transient ones. `dial` returns a connection
     that is not logged in yet."""
 
     def __init__(
-        self, nodes: Sequence[NodeT], target: NodeT, impact: Impact, dial: Callable[[NodeT], amqp.Client]
+        self, nodes: Sequence[Node], target: Node, impact: Impact, dial: Callable[[Node], amqp.Client]
     ) -> None:
         self.target, self.impact, self._nodes, self._dial = target, impact, nodes, dial
         self._first, self._second = [node for node in nodes if node is not target][:2]
@@ -112,7 +111,7 @@ class Round(Generic[NodeT]):
     def _clients(self) -> list[Client]:
         return [*self._flows, *self._probes]
 
-    def _connect(self, node: NodeT) -> amqp.Client:
+    def _connect(self, node: Node) -> amqp.Client:
         connection = self._dial(node)
         connection.timeout_s = TIMEOUT_S
         try:
