@@ -1,189 +1,107 @@
-"""Measures the binary in WARREN_BIN against all performance targets, and prints Markdown tables.
+"""The Markdown table of a group of cases: medians, ratios and verdicts."""
 
-Every run is saved in the directory given with --results. Loads that are complete there are not run again.
-"""
-
-import argparse
-import fnmatch
-import json
 import os
-import subprocess
-import sys
-import tempfile
-from collections.abc import Iterator
-from dataclasses import asdict
-from pathlib import Path
+import platform
+import statistics
+import time
+from collections.abc import Sequence
 
-import protocols
-import report_bad_day as bad_day
-import report_tables as tables
-from cluster_load import progress
-from report_tables import BROKERS, CASES, Results
-from streams import Figure
-
-ROOT = Path(__file__).resolve().parents[1]
-STREAMS, PROTOCOLS = "stream-1KiB", "protocols"
-# Publishing ends early when the stream's three replicas reach this size.
-STREAM_DISK_GB = 50
+from .brokers.broker import KINDS, Contender
+from .case import Case, Figures, Target
+from .runner import Plan, Results
 
 
-def brokers_of(case: str, options: argparse.Namespace) -> list[str]:
-    """NATS has neither AMQP 1.0 nor classic queues, and its client covers neither MQTT, STOMP nor streams."""
-    has_nats = case not in (STREAMS, PROTOCOLS, "r3-1KiB-amqp10") and "classic" not in case
-    return [broker for broker in options.brokers if broker != "nats" or has_nats]
+def machine() -> str:
+    load = os.getloadavg()[0]
+    return f"{time.strftime('%F')}, {os.cpu_count()} cores, Linux {platform.release()}, load {load:.2f}"
 
 
-def read_lines(path: Path) -> list[tables.Run]:
-    lines = path.read_text().splitlines() if path.exists() else []
-    return [json.loads(line) for line in lines if line.strip()]
+def table(cases: Sequence[Case], plan: Plan, results: Results) -> str:
+    contenders = [one for one in plan.contenders if any(one.kind in case.brokers for case in cases)]
+    builds = [one for one in contenders if one.binary]
+    # Each later build is compared with the first, and the last with the other brokers.
+    pairs = [(build, builds[0]) for build in builds[1:]]
+    pairs += [(build, other) for build in builds[-1:] for other in contenders if not other.binary]
+    rows = []
+    for case in cases:
+        runs, label = {one: results.runs(case, one) for one in contenders}, f"`{case.name}`"
+        for figure in dict.fromkeys(name for some in runs.values() for run in some for name in run):
+            cells = [cell(runs[one], figure) for one in contenders]
+            cells += [ratio_cell(ratios(runs[ours], runs[theirs], figure)) for ours, theirs in pairs]
+            targets = [target for target in case.targets if builds and target.figure == figure]
+            verdicts = (verdict(target, case, cases, builds[-1], results) for target in targets)
+            rows.append([label, figure, *cells, "; ".join(verdicts)])
+            label = ""
+    header = ["Case", "Figure", *(one.name for one in contenders)]
+    header += [*(f"{ours.name} / {theirs.name}" for ours, theirs in pairs), "Target"]
+    lines = [header, ["---"] * len(header), *rows]
+    return "\n".join(f"| {' | '.join(line)} |" for line in lines) if rows else ""
 
 
-def is_complete(directory: Path, case: str, options: argparse.Namespace) -> bool:
-    paths = [directory / f"{case}.{broker}" for broker in brokers_of(case, options)]
-    return all(len(read_lines(path)) >= options.runs for path in paths)
+def number(value: float) -> str:
+    """At least three digits."""
+    return f"{value:,.0f}" if abs(value) >= 99.95 else f"{round(value, 4):.3g}"
 
 
-def measure_queues(directory: Path, options: argparse.Namespace) -> None:
-    missing = [case for case in CASES if case in options.cases and not is_complete(directory, case, options)]
-    if not missing:
-        return
-    # Ratios compare consecutive runs, so an incomplete case is repeated for all brokers.
-    for case in missing:
-        for suffix in [*BROKERS, "disk"]:
-            (directory / f"{case}.{suffix}").unlink(missing_ok=True)
-    arguments = {
-        "--runs": options.runs,
-        "--seconds": options.seconds + options.warmup,
-        "--warmup": options.warmup,
-        "--cases": f"@({'|'.join(missing)})",
-        "--brokers": " ".join(options.brokers),
-        "--results": directory,
-    }
-    command = [str(ROOT / "benches/compare.sh"), *(str(part) for pair in arguments.items() for part in pair)]
-    subprocess.run(command, stdout=sys.stderr, env=os.environ | {"NATS_SYNC": "always"}, check=False)
+def cell(runs: list[Figures], figure: str) -> str:
+    """The median, and half the range in percent. It is empty if a run lacks the figure, such as the recovery
+    time of a broker that has not recovered."""
+    if not runs or any(figure not in run for run in runs):
+        return ""
+    values = [run[figure] for run in runs]
+    median = statistics.median(values)
+    noise = f" ±{(max(values) - min(values)) / 2 / abs(median):.0%}" if len(values) > 1 and median else ""
+    return number(median) + noise
 
 
-def measure_streams(options: argparse.Namespace) -> Iterator[tables.Run]:
-    disk_gb, brokers = STREAM_DISK_GB * options.scale, brokers_of(STREAMS, options)
-    for _ in range(options.runs):
-        yield {broker: protocols.stream_publishing(broker, options.seconds, disk_gb) for broker in brokers}
+def ratios(ours: list[Figures], theirs: list[Figures], figure: str) -> list[float]:
+    """The ratios of the runs of each round."""
+    pairs = zip(ours, theirs, strict=False)
+    return [one[figure] / other[figure] for one, other in pairs if figure in one and other.get(figure)]
 
 
-def measure_protocols(broker: str, options: argparse.Namespace) -> Iterator[tables.Run]:
-    for figures in protocols.measure(broker, options.seconds):
-        yield {row: asdict(one) for row, one in figures.items()}
+def ratio_cell(values: list[float]) -> str:
+    if not values:
+        return ""
+    spread = f" ({number(min(values))} to {number(max(values))})" if len(values) > 1 else ""
+    return number(statistics.median(values)) + spread
 
 
-def save(path: Path, runs: Iterator[tables.Run]) -> bool:
-    """Measures the runs unless they are saved already. Returns whether all of them succeeded."""
-    complete = path.with_name(f"{path.name}.complete")
-    if complete.exists():
-        return True
-    progress(f"measuring {path.name}")
-    try:
-        with path.open("w") as file:
-            for run in runs:
-                print(json.dumps(run), file=file, flush=True)
-    except Exception as error:
-        print(f"failed to measure {path.name}: {error!r}", file=sys.stderr)
-        return False
-    complete.touch()
-    return True
+def verdict(target: Target, case: Case, cases: Sequence[Case], build: Contender, results: Results) -> str:
+    limit = f"at least {target.at_least:g}" if target.at_least is not None else f"at most {target.at_most:g}"
+    if target.against:
+        limit += f" times {KINDS.get(target.against) or f'`{target.against}`'}"
+    value = judged(target, case, cases, build, results)
+    if value is None:
+        return f"{limit}: not measured"
+    if is_met(target, value):
+        return f"{limit}: met"
+    other = target.alternative
+    if other and (share := judged(other, case, cases, build, results)) is not None and is_met(other, share):
+        return f"{limit}: met by the {other.figure}"
+    return f"{limit}: **missed** with {number(value)}"
 
 
-def measure_others(directory: Path, options: argparse.Namespace) -> list[str]:
-    """Runs the cases that compare.sh does not have, and returns those that failed."""
-    measures = bad_day.CASES | {STREAMS: measure_streams}
-    pending = {case: measure(options) for case, measure in measures.items() if case in options.cases}
-    if PROTOCOLS in options.cases:
-        for broker in brokers_of(PROTOCOLS, options):
-            pending[f"{PROTOCOLS}.{broker}"] = measure_protocols(broker, options)
-    return [name for name, runs in pending.items() if not save(directory / name, runs)]
+def judged(
+    target: Target, case: Case, cases: Sequence[Case], build: Contender, results: Results
+) -> float | None:
+    """The value that the limit applies to."""
+    runs = results.runs(case, build)
+    values = [run[target.figure] for run in runs if target.figure in run]
+    if target.against in KINDS:
+        other = Contender(target.against, KINDS[target.against])
+        values = ratios(runs, results.runs(case, other), target.figure)
+    elif target.against:
+        baseline = [
+            run[target.figure]
+            for one in cases
+            if one.name == target.against
+            for run in results.runs(one, build)
+        ]
+        values = [value / statistics.median(baseline) for value in values if baseline]
+    return statistics.median(values) if values else None
 
 
-def read_results(directory: Path) -> tuple[Results, list[str]]:
-    """Returns the valid results, and a description of each invalid one."""
-    results, problems = {}, []
-    for case, title in CASES.items():
-        for broker, name in BROKERS.items():
-            if not (path := directory / f"{case}.{broker}").exists():
-                continue
-            runs = read_lines(path)
-            if problem := tables.problem(runs):
-                problems.append(f"Invalid: {title}, {name}: {problem}.")
-            else:
-                results[case, broker] = tables.Result(runs)
-    return results, problems
-
-
-def render(directory: Path, results: Results, problems: list[str]) -> str:
-    blocks = []
-    if results or problems:
-        disk = read_lines(directory / "r3-100KiB.disk")
-        blocks.append(f"Measured on {(directory / 'machine').read_text().strip()}.")
-        blocks += [tables.targets(results, disk), *problems, tables.disk_limit(results, disk)]
-        blocks.append(tables.figures(results))
-    blocks.append(tables.stream_target(read_lines(directory / STREAMS)))
-    saved = {case: runs for case in bad_day.CASES if (runs := read_lines(directory / case))}
-    blocks += [table(saved) for table in bad_day.TABLES]
-    columns = {}
-    for broker in BROKERS:
-        if lines := read_lines(directory / f"{PROTOCOLS}.{broker}"):
-            columns[broker] = {row: Figure(**one) for line in lines for row, one in line.items()}
-    blocks.append(tables.protocols(columns))
-    return "\n\n".join(filter(None, blocks)) + "\n"
-
-
-def parse_options() -> argparse.Namespace:
-    cases = [*CASES, *bad_day.CASES, STREAMS, PROTOCOLS]
-    parser = argparse.ArgumentParser(description=__doc__, epilog=f"Cases: {', '.join(cases)}")
-    add = parser.add_argument
-    add("--results", type=Path, help="directory for the results [default: a new temporary directory]")
-    add(
-        "--cases", nargs="*", default=["*"], help="shell patterns of the cases to run, or none [default: all]"
-    )
-    add("--runs", type=int, default=3, help="runs of each load without a deep backlog [default: 3]")
-    add("--seconds", type=int, default=20, help="duration of each run, after the warm-up [default: 20]")
-    add("--warmup", type=int, default=1, help="warm-up of each queue load, in seconds [default: 1]")
-    add(
-        "--scale", type=float, default=1, help="factor for backlogs, churn and the stream's size [default: 1]"
-    )
-    add(
-        "--brokers",
-        nargs="+",
-        choices=BROKERS,
-        default=["warren", "rabbitmq"],
-        help="[default: without nats]",
-    )
-    options = parser.parse_args()
-    if min(options.runs, options.seconds, options.warmup + 1, options.scale) <= 0:
-        parser.error("--runs, --seconds and --scale must be positive, and --warmup must not be negative")
-    for pattern in options.cases:
-        if not fnmatch.filter(cases, pattern):
-            parser.error(f"no case matches '{pattern}'; --help lists them")
-    options.cases = [case for case in cases if any(fnmatch.fnmatch(case, one) for one in options.cases)]
-    return options
-
-
-def main() -> None:
-    options = parse_options()
-    directory = (options.results or Path(tempfile.mkdtemp(prefix="warren-report-"))).resolve()
-    directory.mkdir(parents=True, exist_ok=True)
-    print(f"saving the results in {directory}", file=sys.stderr)
-    measure_queues(directory, options)
-    # Without this, the other cases would prefer a debug build to the one that compare.sh uses.
-    target = Path(os.environ.get("CARGO_TARGET_DIR") or Path.home() / ".cache/warren/target")
-    os.environ.setdefault("WARREN_BIN", str(target / "release/warren"))
-    failed = measure_others(directory, options)
-    results, problems = read_results(directory)
-    text = render(directory, results, problems)
-    print(text, end="")
-    incomplete = [
-        case for case in options.cases if case in CASES and not is_complete(directory, case, options)
-    ]
-    if problems or incomplete or failed:
-        sys.exit(f"some results are invalid or missing; see {directory}")
-
-
-if __name__ == "__main__":
-    main()
+def is_met(target: Target, value: float) -> bool:
+    is_enough = target.at_least is None or value >= target.at_least
+    return is_enough and (target.at_most is None or value <= target.at_most)

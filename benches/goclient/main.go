@@ -1,4 +1,4 @@
-// The client of benches/everyday.py. It runs one load with the stock Go client, amqp091-go.
+// The client of the everyday cases. It runs one load with the stock Go client, amqp091-go.
 //
 // Each line of standard input requests one round. The client reports the start and the end of every measured phase
 // as a line of JSON, and waits for an empty line, so that the caller can read the brokers' counters.

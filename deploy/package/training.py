@@ -13,11 +13,13 @@ import tempfile
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from kit import stomp  # type: ignore[import-not-found]
-from kit.cluster import Cluster, free_port  # type: ignore[import-not-found]
+from kit import stomp
+from kit.cluster import Cluster, free_port
 
-MQTT_LOAD = Path(__file__).resolve().parents[2] / "benches/mqtt.py"
+from benches.clients import mqtt, window
+
 DURABLE = "run --queue-type quorum --persistent"
 SIZE = re.compile(r"(--messages|--seconds|--count) (\d+)")
 AMQP_LOADS = [
@@ -52,9 +54,8 @@ def bench(cluster: Cluster, loads: list[str], scheme: str, ports: list[int], sca
 
 
 def load_mqtt(port: int) -> None:
-    command = [sys.executable, str(MQTT_LOAD), f"127.0.0.1:{port}", "publish"]
-    for sessions in ([], ["--lasting"]):
-        subprocess.run([*command, "--seconds", "1", *sessions], check=True, stdout=subprocess.DEVNULL)
+    for is_persistent in (False, True):
+        window.drive(mqtt.load(port, 100, 20, 100, is_persistent), lambda: 0, seconds=2)
 
 
 def load_stomp(port: int, scale: float) -> None:

@@ -1,4 +1,4 @@
-"""Floods that take turns for the sake of a light publisher. `benches/report.py` measures its latency."""
+"""Floods that take turns for the sake of a light publisher. `benches/` measures its latency."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor

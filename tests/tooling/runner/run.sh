@@ -30,7 +30,7 @@ lint_python() {
 
 lint_shell() {
     shellcheck --external-sources --shell=bash \
-        warren.sh .ci/run benches/*.sh patches/*/*.sh deploy/*.sh deploy/*/*.sh tests/*/*/*.sh \
+        warren.sh .ci/run patches/*/*.sh deploy/*.sh deploy/*/*.sh tests/*/*/*.sh \
         tests/operations/guides/stand_ins/{apt,journalctl,scp} &&
         shellcheck deploy/package/{preinst,postinst,prerm,postrm}
 }

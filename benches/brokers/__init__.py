@@ -1,0 +1,1 @@
+"""Clusters of Warren, RabbitMQ and NATS on loopback, behind one interface."""

@@ -1,0 +1,1 @@
+"""The clients that the cases need besides `warren bench`."""
