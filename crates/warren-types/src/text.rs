@@ -2,12 +2,13 @@
 //! one, as Windows editors and shells save them. All code that reads such files uses this module.
 
 use std::borrow::Cow;
-use std::io::{self, BufRead, Read as _};
+use std::io::{self, BufRead, Chain, Cursor, Read as _};
 
-const UTF16_LE: [u8; 2] = [0xff, 0xfe];
-const UTF16_BE: [u8; 2] = [0xfe, 0xff];
-/// The size of a byte-order mark and a line end in UTF-8.
-const LINE_OVERHEAD_BYTES: u64 = 5;
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
+
+/// The size of the longest byte-order mark.
+const BOM_MAX_BYTES: u64 = 3;
+const CRLF_BYTES: u64 = 2;
 
 /// An error in the encoding of a text file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,18 +27,13 @@ pub enum EncodingError {
 /// # Errors
 /// Returns [`EncodingError::NotUtf16`] if the input has a UTF-16 byte-order mark but is not valid UTF-16.
 pub fn strip_bom(bytes: &[u8]) -> Result<Cow<'_, [u8]>, EncodingError> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-        text.map(|text| Cow::Owned(text.into_bytes())).ok_or(EncodingError::NotUtf16)
-    };
-    match bytes {
-        [0xef, 0xbb, 0xbf, text @ ..] => Ok(Cow::Borrowed(text)),
-        [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
-        text => Ok(Cow::Borrowed(text)),
+    let (encoding, bom_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    let text = bytes.get(bom_bytes..).unwrap_or_default();
+    if encoding == UTF_8 {
+        return Ok(Cow::Borrowed(text));
     }
+    let decoded = encoding.decode_without_bom_handling_and_without_replacement(text);
+    decoded.map(|text| Cow::Owned(text.into_owned().into_bytes())).ok_or(EncodingError::NotUtf16)
 }
 
 /// Decodes the bytes as text. Only UTF-16 is copied.
@@ -84,40 +80,29 @@ pub fn printable(text: &str) -> String {
 
 /// Iterates over the lines of an input, without their LF or CRLF. The encoding is handled as in [`strip_bom`]. Each
 /// line is returned as soon as it is complete, so the input may be a pipe.
-#[derive(Debug)]
 pub struct Lines<R> {
-    input: R,
+    /// The bytes that were read in search of a byte-order mark, and then the rest of the input.
+    input: Chain<Cursor<Vec<u8>>, R>,
     max_bytes: u64,
     has_started: bool,
-    utf16_mark: Option<[u8; 2]>,
+    utf16: Option<Decoder>,
 }
 
 impl<R: BufRead> Lines<R> {
     /// Creates an iterator that fails on a line of more than `max_bytes`.
     pub fn new(input: R, max_bytes: u64) -> Self {
-        Self { input, max_bytes, has_started: false, utf16_mark: None }
+        Self { input: Cursor::new(Vec::new()).chain(input), max_bytes, has_started: false, utf16: None }
     }
 
     fn read_line(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let is_first = !std::mem::replace(&mut self.has_started, true);
-        let limit = self.max_bytes.saturating_add(LINE_OVERHEAD_BYTES);
-        let mut input = self.input.by_ref().take(limit);
-        // Every line of UTF-16 gets the mark, which tells `strip_bom` its byte order.
-        let mut line = self.utf16_mark.map(Vec::from).unwrap_or_default();
-        input.read_until(b'\n', &mut line)?;
-        if is_first {
-            self.utf16_mark = line.first_chunk().copied().filter(|mark| [UTF16_LE, UTF16_BE].contains(mark));
+        if !std::mem::replace(&mut self.has_started, true) {
+            self.read_bom()?;
         }
-        if let Some(mark) = self.utf16_mark {
-            input.set_limit(input.limit().saturating_add(limit));
-            finish_utf16_line(&mut input, mark, &mut line)?;
-        }
-        let too_long = || io::Error::other(format!("a line is longer than {} bytes", self.max_bytes));
-        if input.limit() == 0 && !line.ends_with(b"\n") {
-            return Err(too_long());
-        }
-        if is_first || self.utf16_mark.is_some() {
-            line = strip_bom(&line).map_err(io::Error::other)?.into_owned();
+        let (mut line, limit) = (Vec::new(), self.max_bytes.saturating_add(CRLF_BYTES));
+        if self.utf16.is_some() {
+            self.read_utf16(&mut line, limit)?;
+        } else {
+            self.input.by_ref().take(limit).read_until(b'\n', &mut line)?;
         }
         if line.is_empty() {
             return Ok(None);
@@ -125,7 +110,42 @@ impl<R: BufRead> Lines<R> {
         if line.pop_if(|byte| *byte == b'\n').is_some() {
             line.pop_if(|byte| *byte == b'\r');
         }
-        if line.len() as u64 > self.max_bytes { Err(too_long()) } else { Ok(Some(line)) }
+        if line.len() as u64 > self.max_bytes {
+            return Err(io::Error::other(format!("a line is longer than {} bytes", self.max_bytes)));
+        }
+        Ok(Some(line))
+    }
+
+    fn read_bom(&mut self) -> io::Result<()> {
+        let (start, rest) = self.input.get_mut();
+        // A first line that is shorter than a mark must not wait for the second line.
+        rest.by_ref().take(BOM_MAX_BYTES).read_until(b'\n', start.get_mut())?;
+        if let Some((encoding, bom_bytes)) = Encoding::for_bom(start.get_ref()) {
+            start.set_position(bom_bytes as u64);
+            self.utf16 = (encoding != UTF_8).then(|| encoding.new_decoder_without_bom_handling());
+        }
+        Ok(())
+    }
+
+    /// Decodes one byte at a time, so that it reads nothing beyond the end of the line.
+    fn read_utf16(&mut self, line: &mut Vec<u8>, limit: u64) -> io::Result<()> {
+        while let Some(decoder) = &mut self.utf16
+            && !line.ends_with(b"\n")
+            && (line.len() as u64) < limit
+        {
+            let (byte, mut decoded) = (self.input.by_ref().bytes().next().transpose()?, [0; 16]);
+            let (result, _, length) =
+                decoder.decode_to_utf8_without_replacement(byte.as_slice(), &mut decoded, byte.is_none());
+            if byte.is_none() {
+                // A decoder panics if it is used after the end of its input.
+                self.utf16 = None;
+            }
+            if result != DecoderResult::InputEmpty {
+                return Err(io::Error::other(EncodingError::NotUtf16));
+            }
+            line.extend(decoded.into_iter().take(length));
+        }
+        Ok(())
     }
 }
 
@@ -134,17 +154,6 @@ impl<R: BufRead> Iterator for Lines<R> {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.read_line().transpose()
-    }
-}
-
-/// Reads up to the end of the line. In UTF-16, the byte of an LF can also be half of another character.
-fn finish_utf16_line(input: &mut impl BufRead, mark: [u8; 2], line: &mut Vec<u8>) -> io::Result<()> {
-    let newline = if mark == UTF16_LE { [b'\n', 0] } else { [0, b'\n'] };
-    loop {
-        input.by_ref().take(line.len() as u64 % 2).read_to_end(line)?;
-        if line.ends_with(&newline) || input.read_until(b'\n', line)? == 0 {
-            return Ok(());
-        }
     }
 }
 
@@ -181,8 +190,8 @@ mod tests {
         [
             text.into(),
             with_mark,
-            utf16(text, UTF16_LE, u16::to_le_bytes),
-            utf16(text, UTF16_BE, u16::to_be_bytes),
+            utf16(text, [0xff, 0xfe], u16::to_le_bytes),
+            utf16(text, [0xfe, 0xff], u16::to_be_bytes),
         ]
     }
 
@@ -199,6 +208,24 @@ mod tests {
         }
         assert_eq!(lines(b"\xfc\n\xff\xfe\n", 100), Ok(vec![vec![0xfc], vec![0xff, 0xfe]]));
         assert_eq!(lines(b"\xff\xfea", 100), Err(EncodingError::NotUtf16.to_string()));
+    }
+
+    #[test]
+    fn a_line_is_returned_without_reading_beyond_it() {
+        for saved in ["\n", "a\n", "grün\r\n"].into_iter().flat_map(encodings) {
+            let piped = [saved.as_slice(), b"next"].concat();
+            let mut input = piped.as_slice();
+            assert!(Lines::new(&mut input, 100).next().unwrap().is_ok(), "{saved:x?}");
+            assert_eq!(input, b"next", "{saved:x?}");
+        }
+    }
+
+    #[test]
+    fn invalid_utf16_fails_its_own_line_and_no_earlier_one() {
+        // A surrogate without its other half.
+        let mut lines = Lines::new(&b"\xff\xfea\0\n\0\x00\xd8b\0\n\0"[..], 100);
+        assert_eq!(lines.next().unwrap().unwrap(), b"a");
+        assert_eq!(lines.next().unwrap().unwrap_err().to_string(), EncodingError::NotUtf16.to_string());
     }
 
     #[test]
