@@ -6,6 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use ipnet::{IpNet, Ipv4Net};
+
 /// How long the names and routes are cached. A running container can be attached to another network.
 const CACHE_LIFETIME: Duration = Duration::from_secs(2);
 /// Maximum size that is read of the hosts file and of each routing table.
@@ -15,8 +17,10 @@ const LOOPBACK_NAMES: [&str; 4] = ["localhost", "localhost.localdomain", "ip6-lo
 /// `RTF_GATEWAY` and `RTF_REJECT`, the flags of routes that do not lead to an attached network.
 const NOT_ATTACHED: u32 = 0x2 | 0x200;
 /// The shortest prefixes of an attached network. A tunnel routes larger ranges without a gateway.
-const IPV4_PREFIX_MIN: u32 = 8;
-const IPV6_PREFIX_MIN: u32 = 32;
+const IPV4_PREFIX_MIN: u8 = 8;
+const IPV6_PREFIX_MIN: u8 = 32;
+/// RFC 6598's range, from which some Kubernetes networks assign the addresses of pods.
+const SHARED_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(100, 64, 0, 0), 10);
 
 /// Whether an address is this machine's, private, or in a network that this machine is directly attached to.
 #[must_use]
@@ -53,21 +57,10 @@ pub(crate) fn is_loopback_name(name: &str) -> bool {
     LOOPBACK_NAMES.contains(&name.as_str()) || name.ends_with(".localhost")
 }
 
-/// Whether an address is in `network`, of which the first `prefix` bits count.
-pub(crate) fn is_in_network(address: IpAddr, network: IpAddr, prefix: u32) -> bool {
-    match (address, network) {
-        (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros() >= prefix,
-        (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros() >= prefix,
-        (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
-    }
-}
-
 fn is_private(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => {
-            // RFC 6598's range, from which some Kubernetes networks assign the addresses of pods.
-            let is_shared = is_in_network(address, [100, 64, 0, 0].into(), 10);
-            v4.is_loopback() || v4.is_private() || v4.is_link_local() || is_shared
+            v4.is_loopback() || v4.is_private() || v4.is_link_local() || SHARED_RANGE.contains(&v4)
         }
         IpAddr::V6(v6) => v6.is_loopback() || v6.is_unique_local() || v6.is_unicast_link_local(),
     }
@@ -79,8 +72,7 @@ struct Machine {
 }
 
 struct Route {
-    network: IpAddr,
-    prefix: u32,
+    network: IpNet,
     flags: u32,
 }
 
@@ -111,28 +103,25 @@ impl Machine {
     }
 
     fn is_attached(&self, address: IpAddr) -> bool {
-        let matching = self.routes.iter().filter(|route| is_in_network(address, route.network, route.prefix));
+        let matching = self.routes.iter().filter(|route| route.network.contains(&address));
         let prefix_min = if address.is_ipv4() { IPV4_PREFIX_MIN } else { IPV6_PREFIX_MIN };
         matching
-            .max_by_key(|route| route.prefix)
-            .is_some_and(|route| route.flags & NOT_ATTACHED == 0 && route.prefix >= prefix_min)
+            .max_by_key(|route| route.network.prefix_len())
+            .is_some_and(|route| route.flags & NOT_ATTACHED == 0 && route.network.prefix_len() >= prefix_min)
     }
 }
 
 impl Route {
     fn ipv4(line: &str) -> Option<Self> {
         let field = |index| u32::from_str_radix(line.split_whitespace().nth(index)?, 16).ok();
-        Some(Self {
-            network: field(1)?.to_ne_bytes().into(),
-            prefix: field(7)?.count_ones(),
-            flags: field(3)?,
-        })
+        let address = |index| Some(IpAddr::from(field(index)?.to_ne_bytes()));
+        Some(Self { network: IpNet::with_netmask(address(1)?, address(7)?).ok()?, flags: field(3)? })
     }
 
     fn ipv6(line: &str) -> Option<Self> {
         let field = |index| u128::from_str_radix(line.split_whitespace().nth(index)?, 16).ok();
-        let network = Ipv6Addr::from_bits(field(0)?).into();
-        Some(Self { network, prefix: field(1)?.try_into().ok()?, flags: field(8)?.try_into().ok()? })
+        let network = IpNet::new(Ipv6Addr::from_bits(field(0)?).into(), field(1)?.try_into().ok()?).ok()?;
+        Some(Self { network, flags: field(8)?.try_into().ok()? })
     }
 }
 

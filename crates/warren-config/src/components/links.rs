@@ -8,7 +8,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use crate::machine::{is_in_network, is_loopback_name, is_nearby};
+use ipnet::IpNet;
+
+use crate::machine::{is_loopback_name, is_nearby};
 
 /// The allow lists for hosts and files. An empty list allows nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +46,7 @@ impl LinkLimits {
         if let Ok(address) = host.parse() {
             return self.allows(host, address, port);
         }
-        self.rules_for(port).any(|hosts| matches!(hosts, Hosts::Network(..)) || hosts.matches_name(host))
+        self.rules_for(port).any(|hosts| matches!(hosts, Hosts::Network(_)) || hosts.matches_name(host))
     }
 
     /// Whether a link may connect to `address`, which `host` has resolved to.
@@ -59,7 +61,7 @@ impl LinkLimits {
             Hosts::OtherMachines { excludes_nearby } => {
                 !(is_machine_local(address) || *excludes_nearby && is_nearby(address))
             }
-            Hosts::Network(network, prefix) => is_in_network(address, *network, *prefix),
+            Hosts::Network(network) => network.contains(&address),
         })
     }
 
@@ -89,8 +91,7 @@ enum Hosts {
     Name(String),
     /// All names with this suffix, which starts with a dot.
     Domain(String),
-    /// An address and a prefix length.
-    Network(IpAddr, u32),
+    Network(IpNet),
 }
 
 impl FromStr for HostRule {
@@ -119,9 +120,10 @@ impl Hosts {
             text.split_once('/').map_or((text, None), |(left, right)| (left, Some(right)));
         if let Ok(address) = address.parse::<IpAddr>() {
             let address = address.to_canonical();
-            let bits = if address.is_ipv4() { 32 } else { 128 };
-            let prefix = prefix.map_or(Some(bits), |prefix| prefix.parse().ok())?;
-            return (prefix <= bits).then_some(Self::Network(address, prefix));
+            return Some(Self::Network(match prefix {
+                Some(prefix) => IpNet::new(address, prefix.parse().ok()?).ok()?,
+                None => address.into(),
+            }));
         }
         let name = normalized(text);
         match name.strip_prefix("*.") {
@@ -139,7 +141,7 @@ impl Hosts {
                 let host = normalized(host);
                 is_host_name(&host) && host.ends_with(suffix)
             }
-            Self::Network(..) => false,
+            Self::Network(_) => false,
         }
     }
 }

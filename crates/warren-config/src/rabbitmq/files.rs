@@ -5,6 +5,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use glob::Pattern;
+
 use super::keys::Keys;
 use super::plugin_list::PluginList;
 use super::translation::Translation;
@@ -246,6 +248,10 @@ fn expand_wildcard(translation: &mut Translation, pattern: &Path) -> Vec<PathBuf
     if !name.contains('*') {
         return if exists(pattern) { vec![pattern.to_owned()] } else { Vec::new() };
     }
+    let Ok(wildcard) = Pattern::new(&name) else {
+        translation.error(Origin::Default, format!("{}: {UNSUPPORTED_WILDCARD}", pattern.display()));
+        return Vec::new();
+    };
     let directory = pattern.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
     let listed = fs::read_dir(directory)
         .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>, _>>());
@@ -256,17 +262,10 @@ fn expand_wildcard(translation: &mut Translation, pattern: &Path) -> Vec<PathBuf
         Vec::new()
     });
     files.retain(|path| {
-        !path.is_dir() && matches_wildcard(&name, &path.file_name().unwrap_or_default().to_string_lossy())
+        !path.is_dir() && wildcard.matches(&path.file_name().unwrap_or_default().to_string_lossy())
     });
     files.sort();
     files
-}
-
-fn matches_wildcard(pattern: &str, name: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let (first, last) = (parts.next().unwrap_or_default(), parts.next_back().unwrap_or_default());
-    let middle = name.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
-    middle.and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some()
 }
 
 fn read_conf_files(translation: &mut Translation, paths: &[PathBuf], environment: &BTreeMap<String, String>) {
