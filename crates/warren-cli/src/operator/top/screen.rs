@@ -3,13 +3,12 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
+use crossterm::cursor::{Hide, MoveTo, Show};
+use crossterm::terminal::{self, Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen};
+use crossterm::{execute, queue};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
-use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 
-/// Switches to the alternate screen and hides the cursor.
-const ENTER_ALTERNATE_SCREEN: &str = "\x1b[?1049h\x1b[?25l";
-const LEAVE_ALTERNATE_SCREEN: &str = "\x1b[?25h\x1b[?1049l";
 /// The size to assume if the terminal does not report one.
 const DEFAULT_SIZE: (usize, usize) = (80, 24);
 
@@ -23,43 +22,44 @@ pub(super) enum Key {
 }
 
 /// The terminal in full-screen raw mode. Its original settings are restored on drop.
-pub(super) struct Screen {
-    original: Termios,
-}
+pub(super) struct Screen(());
 
 impl Screen {
     /// Switches the terminal to raw mode and the alternate screen.
     ///
     /// # Errors
-    /// Returns an error if stdin is not a terminal.
+    /// Returns an error if there is no terminal.
     pub(super) fn open() -> io::Result<Self> {
-        let original = tcgetattr(io::stdin())?;
-        let mut raw = original.clone();
-        raw.make_raw();
-        tcsetattr(io::stdin(), OptionalActions::Now, &raw)?;
-        let screen = Self { original };
-        write(ENTER_ALTERNATE_SCREEN)?;
+        terminal::enable_raw_mode()?;
+        let screen = Self(());
+        execute!(io::stdout(), EnterAlternateScreen, Hide)?;
         Ok(screen)
     }
 
     /// Returns the terminal's size as `(columns, rows)`.
     pub(super) fn size(&self) -> (usize, usize) {
-        match tcgetwinsize(io::stdout()) {
-            Ok(size) if size.ws_col > 0 && size.ws_row > 0 => (size.ws_col.into(), size.ws_row.into()),
+        match terminal::window_size() {
+            Ok(size) if size.columns > 0 && size.rows > 0 => (size.columns.into(), size.rows.into()),
             Ok(_) | Err(_) => DEFAULT_SIZE,
         }
     }
 
     /// Draws the lines, clipped to the given width and height.
     pub(super) fn draw(&self, lines: &[String], width: usize, height: usize) -> io::Result<()> {
-        let mut page = "\x1b[H".to_owned();
-        for line in lines.iter().take(height.saturating_sub(1)) {
-            page.extend(line.chars().take(width));
-            page += "\x1b[K\r\n";
+        let last_row = height.saturating_sub(1);
+        let mut page = io::BufWriter::new(io::stdout().lock());
+        queue!(page, MoveTo(0, 0))?;
+        for line in lines.iter().take(last_row) {
+            let clipped: String = line.chars().take(width).collect();
+            write!(page, "{clipped}{}\r\n", Clear(ClearType::UntilNewLine))?;
         }
-        page += "\x1b[J\x1b[";
-        page += &format!("{height};1Hq: quit   s: sort by rate or messages");
-        write(&page)
+        queue!(
+            page,
+            Clear(ClearType::FromCursorDown),
+            MoveTo(0, u16::try_from(last_row).unwrap_or_default())
+        )?;
+        write!(page, "q: quit   s: sort by rate or messages")?;
+        page.flush()
     }
 
     /// Waits up to `timeout` for a key.
@@ -91,17 +91,11 @@ fn parse_key([key]: [u8; 1]) -> Option<Key> {
     }
 }
 
-fn write(text: &str) -> io::Result<()> {
-    let mut stdout = io::stdout().lock();
-    stdout.write_all(text.as_bytes())?;
-    stdout.flush()
-}
-
 impl Drop for Screen {
     fn drop(&mut self) {
         // These fail only if the terminal is gone, and then there is nothing to restore.
-        let _ignored = write(LEAVE_ALTERNATE_SCREEN);
-        let _ignored = tcsetattr(io::stdin(), OptionalActions::Now, &self.original);
+        let _ignored = execute!(io::stdout(), Show, LeaveAlternateScreen);
+        let _ignored = terminal::disable_raw_mode();
     }
 }
 
