@@ -1,10 +1,11 @@
 //! Publishes the status changes of shovels and federation links to the event exchange.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use serde_json::{Map, Value};
-use time::OffsetDateTime;
 use warren_broker::Broker;
+use warren_types::dates::DateFormat;
 
 /// The fields of a status report that identify a link.
 const SHOVEL_IDENTITY: &[&str] = &["name", "vhost"];
@@ -32,7 +33,9 @@ impl LinkEvents {
         fields.extend(details.map(|(key, value)| (key.clone(), value.clone())));
         match report.get("state") {
             Some(state) => fields.insert("status".to_owned(), state.clone()),
-            None => fields.insert("timestamp".to_owned(), erlang_time(OffsetDateTime::now_utc()).into()),
+            None => {
+                fields.insert("timestamp".to_owned(), DateFormat::Erlang.format(SystemTime::now()).into())
+            }
         };
         self.broker.events().publish_link_event(keys.status, &fields);
     }
@@ -68,10 +71,4 @@ impl LinkEvents {
 struct RoutingKeys {
     status: &'static str,
     removed: &'static str,
-}
-
-/// Formats a time as an Erlang term, such as `{{2026,8,21},{9,5,1}}`.
-fn erlang_time(time: OffsetDateTime) -> String {
-    let (hour, minute, second) = time.to_hms();
-    format!("{{{{{},{},{}}},{{{hour},{minute},{second}}}}}", time.year(), u8::from(time.month()), time.day())
 }

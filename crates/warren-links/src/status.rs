@@ -2,12 +2,13 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
-use time::OffsetDateTime;
 use tokio::time::Instant;
 use warren_broker::Tally;
+use warren_types::dates::DateFormat;
 
 use crate::events::LinkEvents;
 
@@ -66,7 +67,7 @@ enum Phase {
 #[derive(Debug)]
 struct State {
     phase: Phase,
-    since: OffsetDateTime,
+    since: SystemTime,
     reason: Option<String>,
     flow: Flow,
     pending: usize,
@@ -98,7 +99,7 @@ impl Status {
     pub(crate) fn new(kind: Kind, static_fields: Map<String, Value>) -> Self {
         let state = State {
             phase: Phase::Starting,
-            since: OffsetDateTime::now_utc(),
+            since: SystemTime::now(),
             reason: None,
             flow: Flow::Running,
             pending: 0,
@@ -138,7 +139,7 @@ impl Status {
     fn transition(&self, phase: Phase, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
         state.phase = phase;
-        state.since = OffsetDateTime::now_utc();
+        state.since = SystemTime::now();
         state.flow = Flow::Running;
         state.request = None;
         change(&mut state);
@@ -239,7 +240,7 @@ impl Status {
         let mut report = self.static_fields.clone();
         let mut put = |key: &str, value: Value| drop(report.insert(key.to_owned(), value));
         put("node", node.into());
-        put("timestamp", timestamp(state.since).into());
+        put("timestamp", DateFormat::LinkStatus.format(state.since).into());
         match self.kind {
             Kind::Shovel => {
                 put("component", "shovel".into());
@@ -288,26 +289,9 @@ impl Status {
     }
 }
 
-/// Formats a time as RabbitMQ does, without a leading zero for the hour: `2026-08-21 9:05:01`.
-fn timestamp(time: OffsetDateTime) -> String {
-    format!("{} {}:{:02}:{:02}", time.date(), time.hour(), time.minute(), time.second())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn timestamps_have_rabbitmqs_format() {
-        for (seconds, shown) in [
-            (0, "1970-01-01 0:00:00"),
-            (951_782_400, "2000-02-29 0:00:00"),
-            (1_787_303_101, "2026-08-21 9:05:01"),
-            (4_102_444_799, "2099-12-31 23:59:59"),
-        ] {
-            assert_eq!(timestamp(OffsetDateTime::from_unix_timestamp(seconds).unwrap()), shown);
-        }
-    }
 
     #[tokio::test(start_paused = true)]
     async fn reconnecting_link_reports_last_failure_then_unresponsive_side() {

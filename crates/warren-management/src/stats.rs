@@ -53,6 +53,5 @@ pub(crate) async fn record(management: Management, stop: CancellationToken) {
 /// Returns the milliseconds since a message arrived, or `None` if `arrived_at` is 0, which means no message.
 /// The arrival time comes from the leader's clock, which may be ahead of this node's.
 pub(crate) fn age_ms(arrived_at: u64) -> Option<u64> {
-    let now = || u64::try_from(time::OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000_000);
-    (arrived_at > 0).then(|| now().unwrap_or_default().saturating_sub(arrived_at))
+    (arrived_at > 0).then(|| samples::now_ms().saturating_sub(arrived_at))
 }

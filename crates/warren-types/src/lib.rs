@@ -5,6 +5,7 @@
 pub mod chunk;
 mod condition;
 pub mod connection;
+pub mod dates;
 pub mod erlang;
 mod feature;
 pub mod fnv;

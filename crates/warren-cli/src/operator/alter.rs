@@ -3,9 +3,9 @@
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 use warren_api::{AlterQueueRequest, AlterQueueResult, OldDeclaration, Table};
+use warren_types::dates::format_time;
 
 use super::api::{Failure, WriteMethod};
-use super::dates::format_time;
 use super::preview::render;
 use super::queue_target::QueueTarget;
 use super::topology::parse_argument;

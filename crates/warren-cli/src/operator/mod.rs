@@ -11,7 +11,6 @@ pub(crate) mod backup;
 pub(crate) mod check;
 mod compact;
 mod conflicts;
-mod dates;
 mod definitions;
 mod doctor;
 pub(crate) mod explain_access;

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 use warren_api::{OldPassword, PasswordRotationRequest, User, parse_age};
+use warren_types::dates::format_time;
 
 use super::Connection;
 use super::api::{Api, Failure, WriteMethod, decode, encode};
-use super::dates::format_time;
 use super::table::Table;
 
 pub(super) fn parse_keep_ms(text: &str) -> Result<u64, &'static str> {

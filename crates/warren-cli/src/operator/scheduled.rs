@@ -3,9 +3,9 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 use warren_api::{BrowseResult, BrowsedMessage};
+use warren_types::dates::format_time;
 
 use super::api::{Failure, WriteMethod, decode};
-use super::dates::format_time;
 use super::messages::payload_preview;
 use super::queue_target::QueueTarget;
 use super::table::{Table, or_dash};

@@ -3,9 +3,9 @@
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use warren_api::timeline::{KINDS, MissingNode, Timeline, TimelineEntry, format_duration};
+use warren_types::dates::format_time;
 
 use super::api::{Failure, decode, encode};
-use super::dates::format_time;
 use super::history::check_time;
 use super::table::{Table, or_dash};
 use super::{Connection, Output};

@@ -9,11 +9,10 @@ use axum::body::Bytes;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize as _;
-use time::OffsetDateTime;
 use tokio::time::Instant;
 use warren_api::{StandbyCopy, StandbyPeer, StandbyToken, StandbyVerification};
 use warren_broker::admin::{Admin, AdminError, PairingOptions, Promotion, Role, StandbyStatus};
-use warren_types::UnixMillis;
+use warren_types::dates::DateFormat;
 
 pub(crate) use self::long_calls::LongCalls;
 use crate::api::ApiRequest;
@@ -112,7 +111,7 @@ impl ApiRequest<'_> {
             let result = self.admin.standby_verify().await.map_err(refusal)?;
             Ok(to_value(&StandbyVerification {
                 equal: !result.definitions_differ && result.differing_shards.is_empty(),
-                cut: format_time(result.cut),
+                cut: DateFormat::Millis.format_ms(result.cut.0),
                 shards: result.shards,
                 messages: result.messages,
                 definitions_differ: result.definitions_differ,
@@ -197,7 +196,7 @@ fn describe_status(status: StandbyStatus) -> warren_api::StandbyStatus {
         stage: status.stage.as_str().to_owned(),
         epoch: status.epoch,
         lag_ms: status.lag.map(millis),
-        last_cut: status.last_cut.map(format_time),
+        last_cut: status.last_cut.map(|cut| DateFormat::Millis.format_ms(cut.0)),
         connected: status.is_connected,
         peer: status.peer.map(|peer| StandbyPeer { name: peer.name, addresses: peer.addresses }),
         max_lag_ms: status.max_lag.map(millis),
@@ -206,12 +205,4 @@ fn describe_status(status: StandbyStatus) -> warren_api::StandbyStatus {
         received_bytes: status.received_bytes,
         error: status.error,
     }
-}
-
-/// Formats a time as RFC 3339 with exactly three decimals. The `time` crate's format omits trailing zeros.
-fn format_time(time: UnixMillis) -> String {
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000)
-        .unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let (hour, minute, second, millisecond) = time.to_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{millisecond:03}Z", time.date())
 }

@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::SystemTime;
 
-use time::{Duration, OffsetDateTime};
 use warren_api::{Table, WebContext};
 use warren_broker::admin::Admin;
 use warren_tls::server::{Expiries, ServerTls};
+use warren_types::dates::{LATEST_MS, format_time, unix_ms};
 
 /// A listening socket.
 #[derive(Clone, Debug)]
@@ -102,9 +103,8 @@ pub(crate) fn canonical_protocol(name: &str) -> String {
 
 /// Returns the time `days` days after `now`, formatted like a certificate expiry time and capped at the year
 /// 9999.
-pub(crate) fn deadline(now: OffsetDateTime, days: u64) -> String {
-    let time = now.saturating_add(Duration::days(u32::try_from(days).unwrap_or(u32::MAX).into()));
-    format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())
+pub(crate) fn deadline(now: SystemTime, days: u64) -> String {
+    format_time(unix_ms(now).saturating_add(days.saturating_mul(86_400_000)).min(LATEST_MS))
 }
 
 #[cfg(test)]
@@ -118,7 +118,7 @@ mod tests {
             (11_016, "2000-02-29T00:00:00Z"),
             (u64::MAX, "9999-12-31T23:59:59Z"),
         ] {
-            assert_eq!(deadline(OffsetDateTime::UNIX_EPOCH, days), text, "{days}");
+            assert_eq!(deadline(SystemTime::UNIX_EPOCH, days), text, "{days}");
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use warren_types::dates::DateFormat;
 use x509_parser::asn1_rs::{Any, FromDer as _, Tag};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
@@ -178,8 +179,7 @@ fn escape(value: &str) -> String {
 }
 
 fn timestamp(time: ASN1Time) -> String {
-    let time = time.to_datetime();
-    format!("{}T{:02}:{:02}:{:02}Z", time.date(), time.hour(), time.minute(), time.second())
+    DateFormat::Seconds.format(time.to_datetime())
 }
 
 #[cfg(test)]

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use warren_catalogue::{Catalogue, RECOVERED_VHOST};
 use warren_proto::shard::is_staging_queue;
 use warren_raft::CopyStatus;
 use warren_store::LostMessages;
+use warren_types::dates::DateFormat;
 use warren_types::{QueueHost, QueueSpec, ShardId, UnixMillis};
 
 use super::new_cluster::{Restored, has_client_messages, owner};
@@ -56,7 +55,9 @@ impl Report {
         for (shard, origin) in &self.shards {
             let Some(origin) = origin else { continue };
             let count = restored.messages.get(shard).copied().unwrap_or_default();
-            let time = origin.last_write.map(|time| format!(", last write at {}", format_time(time)));
+            let time = origin
+                .last_write
+                .map(|time| format!(", last write at {}", DateFormat::Millis.format_ms(time.0)));
             let (from, time) = (origin.directory.display(), time.unwrap_or_default());
             lines.push(format!("  shard {shard}: {count} messages from {from}{time}"));
         }
@@ -154,16 +155,14 @@ pub(super) fn describe_held_links(links: &[String]) -> Vec<String> {
 
 /// Describes what the data of a standby lacks.
 pub(super) fn describe_cut(cut: UnixMillis) -> String {
-    format!("the data is a standby's, and lacks what the primary stored after {}", format_time(cut))
+    format!(
+        "the data is a standby's, and lacks what the primary stored after {}",
+        DateFormat::Millis.format_ms(cut.0)
+    )
 }
 
 fn describe(spec: &QueueSpec) -> String {
     format!("queue '{}' in vhost '{}'", spec.name, spec.vhost)
-}
-
-fn format_time(time: UnixMillis) -> String {
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000).ok();
-    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -11,8 +11,7 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use warren_types::dates::format_time;
 
 use self::contents::Summary;
 pub(super) use self::directory::{MANIFEST, entries, io_error, verify_backup};
@@ -95,12 +94,10 @@ fn verify(path: &Path) -> Result<(), Failure> {
     } else {
         verify_backup(path)?.summary
     };
-    let taken =
-        i64::try_from(taken_unix_s).ok().and_then(|time| OffsetDateTime::from_unix_timestamp(time).ok());
     print_stdout(&format!(
         "The backup is intact: cluster {}, taken at {}, with {queues} queues in {shards} shards.\n",
         escaped(&cluster_name),
-        taken.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default(),
+        format_time(taken_unix_s.saturating_mul(1000)),
     ));
     Ok(())
 }

@@ -6,10 +6,11 @@
 use std::fs::{self, File};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
-use time::OffsetDateTime;
+use warren_types::dates::DateFormat;
 
 use super::directory::{self, MANIFEST, entries, io_error};
 use crate::escape::escaped;
@@ -65,7 +66,7 @@ impl<'a> Rotation<'a> {
         &self,
         write: impl FnOnce(&Path) -> Result<T, Failure>,
     ) -> Result<(Added, T), Failure> {
-        let name = name_at(OffsetDateTime::now_utc());
+        let name = DateFormat::FileName.format(SystemTime::now());
         let (path, partial) = (self.directory.join(&name), self.directory.join(name + PARTIAL_SUFFIX));
         directory::prepare(&partial)?;
         let added = write(&partial).and_then(|written| {
@@ -126,12 +127,6 @@ fn own_files(path: &Path, added: &Added) -> Result<Vec<PathBuf>, String> {
         Some(other) => Err(format!("{} is not part of the backup", other.display())),
         None => Ok(backup.files),
     }
-}
-
-fn name_at(time: OffsetDateTime) -> String {
-    let (hour, minute, second, millisecond) = time.time().as_hms_milli();
-    let (year, month, day) = (time.year(), u8::from(time.month()), time.day());
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}{minute:02}{second:02}.{millisecond:03}Z")
 }
 
 fn is_partial(path: &Path) -> bool {

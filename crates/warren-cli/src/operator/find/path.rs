@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 use warren_api::{BrowsedMessage, FindResult, HistoryEntry, MessageHolder, QueuedMatch, RemovedMatch};
+use warren_types::dates::format_time;
 use warren_types::parking::ParkCause;
 
-use crate::operator::dates::format_time;
 use crate::operator::messages::payload_preview;
 use crate::operator::table::{Table, or_dash};
 

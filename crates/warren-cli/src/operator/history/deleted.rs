@@ -3,13 +3,13 @@
 use clap::Args;
 use serde_json::json;
 use warren_api::{DeletedQueue, HistoryReplayRequest, HistoryReplayResult, UndeleteRequest, UndeleteResult};
+use warren_types::dates::format_time;
 
 use super::batches::Progress;
 use super::counts::Counts;
 use super::{print_result, undo};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, encode};
-use crate::operator::dates::format_time;
 use crate::operator::queue_target::QueueTarget;
 use crate::operator::table::{Table, or_dash};
 use crate::operator::{Connection, pluralize};

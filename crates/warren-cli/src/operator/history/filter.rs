@@ -2,9 +2,8 @@
 
 use clap::Args;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use warren_api::{HistoryReasons, HistoryReplayRequest, HistoryTime, parse_age, unix_time_ms};
+use warren_types::dates::parse_rfc3339;
 use warren_types::history::RemovalReason;
 use warren_types::parking::ParkCause;
 
@@ -156,13 +155,10 @@ impl Selection<'_> {
 }
 
 fn parse_time(text: &str) -> Result<Time, &'static str> {
-    let date = || {
-        let nanos = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos();
-        Some(u64::try_from(nanos / 1_000_000).unwrap_or_default())
-    };
     // A small number is probably an age without its unit, and would select the whole history.
     let number = || text.parse().ok().map(unix_time_ms).filter(|ms| *ms == 0 || *ms >= EARLIEST_MS);
-    let time = parse_age(text).map(Time::Age).or_else(|| number().or_else(date).map(Time::Unix));
+    let time =
+        parse_age(text).map(Time::Age).or_else(|| number().or_else(|| parse_rfc3339(text)).map(Time::Unix));
     time.ok_or("expected an age such as 30m, 2h or 7d, a time such as 2026-12-22T02:00:00Z, or Unix time in milliseconds")
 }
 

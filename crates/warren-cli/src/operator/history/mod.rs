@@ -16,6 +16,7 @@ use warren_api::{
     HistoryEntry, HistoryEraseResult, HistoryPage, HistoryReplayRequest, HistoryReplayResult, HistorySummary,
     ReplayDestination,
 };
+use warren_types::dates::DateFormat;
 
 use self::batches::{Progress, is_transient, retry};
 use self::counts::Counts;
@@ -24,7 +25,6 @@ use self::filter::Filter;
 pub(super) use self::filter::check_time;
 pub(crate) use self::parked::{Parked, parked};
 use super::api::{Api, Failure, WriteMethod, decode};
-use super::dates::format_time;
 use super::messages::payload_preview;
 use super::queue_target::QueueTarget;
 use super::table::{Table, or_dash};
@@ -184,8 +184,7 @@ fn table(entries: &[HistoryEntry]) -> Table {
 
 /// Includes the milliseconds, so that `--since` and `--until` select an entry by its time.
 fn format_exact_time(unix_ms: u64) -> String {
-    let text = format_time(unix_ms);
-    text.strip_suffix('Z').map_or_else(|| text.clone(), |seconds| format!("{seconds}.{:03}Z", unix_ms % 1000))
+    DateFormat::Millis.format_ms(unix_ms)
 }
 
 fn replay(queue: &QueueTarget, filter: &Filter, to: Option<&str>, dry_run: bool) -> Result<(), Failure> {

@@ -5,10 +5,11 @@ use std::io::{self, BufWriter, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
+use std::time::SystemTime;
 
 use serde_json::{Value, json};
-use time::OffsetDateTime;
 use warren_api::{UnshippedMessage, UnshippedPage};
+use warren_types::dates::DateFormat;
 
 use super::long_call::retry;
 use super::{Export, PATH, PROGRESS_INTERVAL};
@@ -81,9 +82,7 @@ pub(super) fn export(Export { file, connection }: &Export) -> Result<(), Failure
 
 /// Returns a file name with the current time.
 pub(super) fn default_path() -> PathBuf {
-    let now = OffsetDateTime::now_utc();
-    let (hour, minute, second, millisecond) = now.to_hms_milli();
-    format!("warren-unshipped-{}T{hour:02}{minute:02}{second:02}.{millisecond:03}Z.jsonl", now.date()).into()
+    format!("warren-unshipped-{}.jsonl", DateFormat::FileName.format(SystemTime::now())).into()
 }
 
 /// Writes all unshipped messages of a fenced or held cluster to `file`.

@@ -1,6 +1,7 @@
 //! Health checks for this node's listeners: their ports, protocols and certificates.
 
-use time::OffsetDateTime;
+use std::time::SystemTime;
+
 use warren_api::{ExpiringCertificate, HealthCheck};
 use warren_broker::admin::Admin;
 
@@ -56,7 +57,7 @@ impl ApiRequest<'_> {
             "years" => 365,
             _ => return Err(bad("Time unit not recognised. Supported units: days, weeks, months, years.")),
         };
-        let until = deadline(OffsetDateTime::now_utc(), count.saturating_mul(days));
+        let until = deadline(SystemTime::now(), count.saturating_mul(days));
         let node = self.admin.node_name();
         let expired: Vec<_> = self
             .listeners

@@ -1,13 +1,13 @@
 //! The memory, storage and consumer statistics of a queue. Erlang-specific statistics are reported as 0.
 
-use time::{Duration, OffsetDateTime};
 use warren_api::{GarbageCollection, Queue, Rate};
 use warren_broker::admin::{Detail, QueueInfo};
+use warren_types::dates::DateFormat;
 
 use crate::stats::age_ms;
 
 /// The time without traffic after which a queue or a channel is reported as idle.
-const IDLE_AFTER: Duration = Duration::seconds(5);
+const IDLE_AFTER_MS: u64 = 5000;
 
 /// Fills in the statistics, unless the queue's leader did not respond.
 pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
@@ -66,37 +66,14 @@ pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
 
 /// Formats the time of the last activity, unless it is recent or 0.
 pub(crate) fn idle_since(active_at: u64) -> Option<String> {
-    let is_idle = |since: &OffsetDateTime| active_at > 0 && OffsetDateTime::now_utc() - *since > IDLE_AFTER;
-    from_unix_ms(active_at).filter(is_idle).map(format_time)
-}
-
-fn from_unix_ms(ms: u64) -> Option<OffsetDateTime> {
-    OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok()
-}
-
-/// Formats a UTC time as RabbitMQ does.
-fn format_time(time: OffsetDateTime) -> String {
-    let (hour, minute, second, millisecond) = time.to_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{millisecond:03}+00:00", time.date())
+    (age_ms(active_at)? > IDLE_AFTER_MS).then(|| DateFormat::IdleSince.format_ms(active_at))
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
-    use super::*;
     use crate::testing::Client;
-
-    #[test]
-    fn times_have_rabbitmqs_format() {
-        for (ms, text) in [
-            (0, "1970-01-01T00:00:00.000+00:00"),
-            (951_827_696_789, "2000-02-29T12:34:56.789+00:00"),
-            (1_767_225_599_999, "2025-12-31T23:59:59.999+00:00"),
-        ] {
-            assert_eq!(format_time(from_unix_ms(ms).unwrap()), text);
-        }
-    }
 
     #[tokio::test]
     async fn a_queue_has_the_statistics_that_tools_read() {

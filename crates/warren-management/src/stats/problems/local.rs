@@ -1,6 +1,7 @@
 //! The problems that only this node can detect. It reports them in its status, so that every node lists them.
 
-use time::OffsetDateTime;
+use std::time::SystemTime;
+
 use warren_api::problems::{CERTIFICATE_WARNING_DAYS, Findings, kinds};
 use warren_broker::admin::{Admin, HealthReport};
 
@@ -69,7 +70,7 @@ pub(super) fn is_local(issue: &HealthReport) -> bool {
 
 fn check_certificates(admin: &dyn Admin, listeners: &[Listener], findings: &mut Findings) {
     // In this format, lexical order is chronological order.
-    let [now, soon] = [0, CERTIFICATE_WARNING_DAYS].map(|days| deadline(OffsetDateTime::now_utc(), days));
+    let [now, soon] = [0, CERTIFICATE_WARNING_DAYS].map(|days| deadline(SystemTime::now(), days));
     for expiries in listeners.iter().filter_map(|listener| listener.expiries(admin)) {
         let bundle = expiries.authority.map(|(file, times)| (file, without_retired(times, &now)));
         for (file, times) in std::iter::once(expiries.certificate).chain(bundle) {

@@ -1,11 +1,12 @@
 //! Reads the parameters of the history routes from the JSON body, or else from the query string.
 
+use std::time::SystemTime;
+
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use warren_api::{parse_age, unix_time_ms};
 use warren_broker::admin::{HistoryFilter, Intervals, ReplayCursor};
 use warren_types::UnixMillis;
+use warren_types::dates::{parse_rfc3339, unix_ms};
 use warren_types::history::{Reasons, RemovalReason};
 use warren_types::parking::{ParkCause, ParkCauses};
 use warren_types::scalar::parse_boolean;
@@ -45,7 +46,7 @@ pub(in crate::api) struct Parameters<'a> {
 
 impl<'a> Parameters<'a> {
     pub(in crate::api) fn new(query: &'a [(String, String)], body: &'a Object) -> Self {
-        Self { query, body, now: unix_millis(OffsetDateTime::now_utc()) }
+        Self { query, body, now: UnixMillis(unix_ms(SystemTime::now())) }
     }
 
     /// Fails on any other parameter and on an empty filter, because either would select the whole history.
@@ -154,8 +155,8 @@ impl<'a> Parameters<'a> {
         let expected = "Unix time in milliseconds, an RFC 3339 time, or an age such as 30m, 2h or 7d";
         self.read(key, expected, |value| {
             let age = || parse_age(value.as_str()?).map(|age_ms| self.now.0.saturating_sub(age_ms));
-            let date = || OffsetDateTime::parse(value.as_str()?, &Rfc3339).ok().map(unix_millis);
-            unsigned(value).map(unix_time_ms).or_else(age).map(UnixMillis).or_else(date)
+            let date = || parse_rfc3339(value.as_str()?);
+            unsigned(value).map(unix_time_ms).or_else(age).or_else(date).map(UnixMillis)
         })
     }
 
@@ -221,11 +222,6 @@ pub(super) fn reason_names(reasons: Reasons) -> Vec<&'static str> {
 fn unsigned(value: &Value) -> Option<u64> {
     let large = || value.as_u64().or_else(|| value.as_str()?.parse().ok());
     large().or_else(|| u64::try_from(integer(value)?).ok())
-}
-
-/// Converts a time. One before 1970 becomes 0.
-fn unix_millis(time: OffsetDateTime) -> UnixMillis {
-    UnixMillis(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or_default())
 }
 
 fn invalid(key: &str, value: &Value, expected: &str) -> ApiError {
