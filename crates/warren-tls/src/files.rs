@@ -42,8 +42,7 @@ pub(super) fn private_key(path: &Path, password: Option<&str>) -> Result<Private
 
 fn read(path: &Path) -> Result<String, String> {
     let bytes = read_bounded(path).map_err(|error| error.to_string())?;
-    // Concatenated files can have a byte order mark before each part.
-    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', ""))
+    crate::pem::decode(&bytes).map_err(|error| error.to_string())
 }
 
 fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {

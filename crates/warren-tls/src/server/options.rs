@@ -143,7 +143,7 @@ fn private_key(
 ) -> Result<PrivateKeyDer<'static>, FileError> {
     let error = |reason: String| FileError { path: path.to_owned(), reason };
     let convert = "convert it with `openssl pkcs8 -topk8 -v2 aes-256-cbc`";
-    let text = warren_types::text::decode(bytes).unwrap_or_default();
+    let text = crate::pem::decode(bytes).map_err(|invalid| error(invalid.to_string()))?;
     if text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(error(format!("the key is encrypted in OpenSSL's legacy format; {convert}")));
     }
