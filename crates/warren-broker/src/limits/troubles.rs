@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use warren_api::timeline::format_duration;
 use warren_types::{Condition, Conditions, NodeId};
 
 use super::alarms::{AlarmSet, Alarms, IssueStartTimes};
@@ -225,15 +226,10 @@ impl IssueContext {
 
 /// Describes a condition and its duration in words.
 fn with_duration(what: &str, duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let (number, unit) = match seconds {
-        0 => return format!("is {what}"),
-        1..120 => (seconds, "s"),
-        120..7200 => (seconds / 60, "min"),
-        7200..172_800 => (seconds / 3600, "h"),
-        _ => (seconds / 86_400, "days"),
-    };
-    format!("has been {what} for {number} {unit}")
+    match duration.as_secs() {
+        0 => format!("is {what}"),
+        seconds => format!("has been {what} for {}", format_duration(seconds.saturating_mul(1000))),
+    }
 }
 
 /// Records the start of new issues in `since`, and removes those that have cleared.
@@ -328,7 +324,7 @@ mod tests {
                 "has been x for 5 s",
                 "has been x for 119 s",
                 "has been x for 2 min",
-                "has been x for 2 h",
+                "has been x for 2 h 0 min",
                 "has been x for 2 days"
             ]
         );
