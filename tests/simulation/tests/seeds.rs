@@ -198,6 +198,7 @@ fn a_history_keeps_its_guarantees() {
         "HistorySkipped",
         "HistoryOrdered",
         "ParkedReturned",
+        "ParkedRestarts",
     ];
     pass_until_counted("--history", &counters);
     pass_until_counted("--amqp --history-policy", &["HistoryPolicies"]);

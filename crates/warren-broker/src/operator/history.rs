@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use warren_catalogue::{Access, Resource, is_stream, no_queue};
-use warren_message::Lineage;
+use warren_message::{Lineage, Properties, with_header};
 use warren_proto::operate::history::{
     EraseHistory, HistoryReply, HistoryRequest, ListHistory, ParkMessages, SummarizeHistory,
 };
@@ -193,6 +193,10 @@ impl History for Operator {
                 rest.next_if(|_| bytes < PARK_BYTES && messages.len() < PARK_MESSAGES)
             {
                 Lineage::remove_forged(&mut message.properties);
+                // Another broker may deliver the header, which every other way into a queue removes.
+                if Properties::new(&message.properties).header("BCC").is_some() {
+                    message.properties = with_header(&message.properties, "BCC", None);
+                }
                 bytes += message.size();
                 messages.push(message);
             }

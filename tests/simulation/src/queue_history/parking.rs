@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::{Duration, Instant, sleep, sleep_until};
 use warren_broker::admin::{Admin, HistoryFilter, ReplayRequest};
+use warren_message::{PropertiesBuilder, with_header};
 use warren_types::parking::{ParkCause, ParkCauses};
 use warren_types::{AMQPValue, FieldTable, Message, UnixMillis};
 
@@ -34,6 +35,8 @@ pub(crate) struct Jobs {
     evictable: BTreeSet<u64>,
     /// Whether a disk has been short of space.
     pub(crate) may_evict: bool,
+    /// Whether a job is known to be parked.
+    pub(crate) has_parked: bool,
     /// The number of parked jobs that the operator has returned.
     pub(crate) returned: u64,
     /// Whether the publisher has stopped, and no job is missing.
@@ -103,15 +106,20 @@ impl HistoryWorkload {
 
     async fn park_like_a_shovel(&self) {
         let job = self.jobs().create();
-        let messages = vec![Message { body: job.to_string().into(), ..Message::default() }];
+        let keys = AMQPValue::FieldArray(vec![AMQPValue::LongString("hidden".into())].into());
+        let properties = with_header(&PropertiesBuilder::default().build(), "BCC", Some(&keys));
+        let messages = vec![Message { body: job.to_string().into(), properties, ..Message::default() }];
         let park = |admin: Arc<dyn Admin>| async move {
             admin.park("/", JOBS, messages, ParkCause::ShovelReturned).await
         };
         self.admin.retry("park a job", park).await;
-        self.jobs().on_confirmed(job);
+        let mut jobs = self.jobs();
+        jobs.on_confirmed(job);
+        jobs.has_parked = true;
     }
 
     async fn return_parked(&self) {
+        self.jobs().has_parked = false;
         // A leader's clock may be ahead.
         let (parked, until) = (Some(ParkCauses::ALL), Some(UnixMillis(u64::MAX)));
         let filter = HistoryFilter { parked, until, ..HistoryFilter::default() };
@@ -188,7 +196,12 @@ impl HistoryWorkload {
         while Instant::now() < leave_at {
             let Some(event) = connection.next(within(rng, 500)).await? else { continue };
             let (tag, body) = match event {
-                Event::Message { tag, body, .. } => (tag, body),
+                Event::Message { tag, body, properties, .. } => {
+                    if properties.has_header("BCC") {
+                        self.context.history.violation(format_args!("leaked: a job has its BCC header"));
+                    }
+                    (tag, body)
+                }
                 Event::Method { class: 60, method: 21, .. } => continue,
                 // This node's catalogue does not have the queue yet, or the consumer has been cancelled.
                 Event::Method { class: 20, method: 40, .. } | Event::Method { class: 60, method: 30, .. } => {

@@ -61,7 +61,8 @@ impl World {
                     self.await_publish_in_flight();
                 }
                 self.maybe_add_shard();
-                self.record_and_inject(nemesis.next());
+                let fault = self.restart_with_parked().unwrap_or_else(|| nemesis.next());
+                self.record_and_inject(fault);
                 next = self.trace.now_ms() + nemesis.pause();
             }
         }

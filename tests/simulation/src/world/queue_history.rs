@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::World;
 use crate::clients::ClientContext;
-use crate::machine::Machine;
+use crate::faults::{Fault, Theme};
+use crate::machine::{Crash, Machine};
 use crate::mix::{Mix, Workload};
 use crate::network::Host;
 use crate::queue_history::{AdminClient, HistoryWorkload, policy};
@@ -28,6 +29,8 @@ pub(super) struct HistoryRun {
     policies: Arc<AtomicU64>,
     /// Whether a disk has been short of space in this run.
     pub(super) has_disk_pressure: bool,
+    /// Whether all nodes have been restarted while a job was parked.
+    has_restarted: bool,
     /// The number of entries that each process has dropped because of disk pressure, by machine and start.
     drops: BTreeMap<(Host, u64), u64>,
 }
@@ -47,7 +50,15 @@ impl HistoryRun {
         let workload = mix
             .has(Workload::History)
             .then(|| HistoryWorkload::new(context.clone(), admin.clone(), &mut rng));
-        Self { workload, admin, rng, policies, has_disk_pressure: false, drops: BTreeMap::new() }
+        Self {
+            workload,
+            admin,
+            rng,
+            policies,
+            has_disk_pressure: false,
+            has_restarted: false,
+            drops: BTreeMap::new(),
+        }
     }
 
     pub(super) fn start(&mut self, clients: &NodeRuntime) {
@@ -60,6 +71,7 @@ impl HistoryRun {
         let mut counters = self.workload.as_ref().map(|one| one.ledger().counters()).unwrap_or_default();
         counters.insert("HistoryPolicies".to_owned(), self.policies.load(Ordering::Relaxed));
         counters.extend(self.workload.as_ref().map(|one| ("ParkedReturned".to_owned(), one.jobs().returned)));
+        counters.insert("ParkedRestarts".to_owned(), self.has_restarted.into());
         counters.insert("HistoryDiskDrops".to_owned(), self.drops.values().sum());
         counters
     }
@@ -106,6 +118,18 @@ impl World {
             run.drops.insert((machine.host, machine.starts), traffic.drop_history_disk);
         }
         ledger.allowed_drops = ledger.allowed_drops.max(run.drops.values().sum());
+    }
+
+    /// Returns a crash of all nodes, once in a run, if a job is parked. Only their stores have it afterwards.
+    pub(super) fn restart_with_parked(&mut self) -> Option<Fault> {
+        let run = &mut self.queue_history;
+        let may_crash = matches!(self.mix.theme, Theme::Dense | Theme::Long | Theme::MembershipChurn);
+        if !may_crash || run.has_restarted || !run.workload.as_ref()?.jobs().has_parked {
+            return None;
+        }
+        run.has_restarted = true;
+        let crash = if run.rng.chance_permille(500) { Crash::Power } else { Crash::Process };
+        Some(Fault::Crash { hosts: (1..=self.machines.len()).collect(), crash, restart_after_ms: 200 })
     }
 
     /// Fails if a node has removed a message for a cause that no client, operator or setting has asked for.
