@@ -48,13 +48,13 @@ pub use number::{QueueLane, number as message_number};
 pub use output::{DeadLetter, DeadLetterFailure, DeathReason, Output};
 pub use positions::PositionSet;
 pub use queue::{
-    BacklogState, MessageStatus, is_scheduled_lane, reencode_key_record, reencode_side_entry, republish,
+    BacklogState, MessageStatus, reencode_key_record, reencode_side_entry, republish, saved_due_time,
 };
 pub use read::{ReadTicket, read_ranges};
 pub use session::home::{HomeOutput, HomeSession};
 pub use shard::{
-    ControlError, Controlled, HandoverStage, HostLeader, LeaderStats, PIN_LEASE_MS, RECEIPT_GRACE_MS,
-    StoredAt, Totals, TotalsByType, VhostUsage, is_pinned,
+    ControlError, Controlled, HandoverStage, HostLeader, LeaderStats, PIN_LEASE_MS, ParkedSample,
+    RECEIPT_GRACE_MS, StoredAt, Totals, TotalsByType, VhostUsage, is_pinned,
 };
 pub use store::{ExportedLane, MemoryStore};
 pub use stored_counts::stored_counts;

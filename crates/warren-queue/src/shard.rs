@@ -51,6 +51,7 @@ mod worklist;
 
 pub use control::{ControlError, Controlled, StoredAt};
 pub use handover::HandoverStage;
+pub use parking::ParkedSample;
 pub use pins::{PIN_LEASE_MS, is_pinned};
 pub use replay::RECEIPT_GRACE_MS;
 pub use totals::{Totals, TotalsByType};

@@ -42,11 +42,16 @@ class Scenario:
         self.returned.wait_for_entries(1)
         assert self.returned.replay() == (1, 0, 0)
         self.returned.wait_for_entries(2)
+        unroutable = {"history_ttl": None, "message_ttl": 0, "dead_letter_exchange": "none"}
+        self.emptied = vhost.declare("emptied", queue_type="classic", **unroutable)
+        self.emptied.publish("kept")
+        self.emptied.wait_for_entries(1)
+        vhost.client.call(1, "queue.delete", queue="emptied", if_empty=True)
         self.before = self.state()
         vhost.close()
 
     def state(self):
-        queues = self.queue, self.deleted, self.lost_policy, self.parking, self.returned
+        queues = self.queue, self.deleted, self.lost_policy, self.parking, self.returned, self.emptied
         return *(queue.entries() for queue in queues), self.vhost.deleted_queues()
 
     def check(self, node):
@@ -58,6 +63,8 @@ class Scenario:
         # New entries follow the old ones.
         assert self.queue.wait_for_entries(6)[:3] == self.before[0]
         assert (self.deleted.undelete()["bindings"], self.deleted.drain()) == (1, ["held"])
+        assert self.emptied.replay(to=self.queue.name) == (1, 0, 0)
+        assert self.queue.drain() == ["kept"]
         # Only a message that the store still knows as parked is erased by this policy.
         assert payloads(self.before[3]) == ["parked"]
         self.vhost.set_policy("parking", {"parked-ttl": 0})

@@ -18,9 +18,9 @@ def declare(vhost, name="jobs", **arguments):
     return vhost.declare(name, history_ttl=None, **arguments)
 
 
-def fail(queue, *bodies):
+def fail(queue, *bodies, **properties):
     """Publishes messages, and fails their deliveries. The queue's delivery limit must be 0."""
-    queue.publish(*bodies)
+    queue.publish(*bodies, **properties)
     for _ in bodies:
         tag = eventually(lambda: queue.get(no_ack=False), "a delivery").delivery_tag
         queue.vhost.client.send(1, "basic.reject", delivery_tag=tag, requeue=True)
@@ -100,7 +100,7 @@ def test_a_retry_skips_the_queue_that_has_the_dead_letter(vhost):
     assert open_queue.drain() == ["once"]
 
 
-@pytest.mark.parametrize("end", ["expiry", "prune"])
+@pytest.mark.parametrize("end", ["expiry", "prune", "if-empty"])
 def test_parked_messages_outlast_their_queue(vhost, tmp_path, end):
     queue = declare(vhost, delivery_limit=0)
     fail(queue, "parked")
@@ -112,6 +112,10 @@ def test_parked_messages_outlast_their_queue(vhost, tmp_path, end):
         vhost.set_policy("jobs", {"expires": 1})
         wait_until_deleted(queue)
         vhost.set_policy("empty", {"expires": 1})
+    elif end == "if-empty":
+        assert queue.drain() == ["ready"]
+        for name in queue.name, empty.name:
+            vhost.api("DELETE", f"/queues/{vhost.name}/{name}?if-empty=true")
     else:
         (tmp_path / "none.json").write_text('{"queues": []}')
         done = vhost.run("definitions", "apply", tmp_path / "none.json", "--prune", "--force")
@@ -150,16 +154,20 @@ def test_max_bytes_evicts_the_oldest_dead_letters_but_no_protected_message(vhost
     assert vhost.log_lines("WARN", "evicted parked messages", "max-bytes")
 
 
-def test_protected_messages_count_towards_max_bytes(vhost):
+def test_protected_messages_count_towards_max_bytes_after_a_restart(clocked):
+    vhost = clocked
     queue = declare(vhost, delivery_limit=0)
-    fail(queue, "x" * 50_000)
+    fail(queue, "x" * 50_000, headers={"large": "x" * 30_000})
     queue.wait_for_entries(1, truncate=5)
     vhost.api("PUT", f"/vhost-limits/{vhost.name}/max-bytes", {"value": 10_000})
 
     def used_bytes():
         return vhost.api("GET", f"/vhost-limits/{vhost.name}")[0].get("usage", {}).get("bytes", 0)
 
-    eventually(lambda: used_bytes() >= 50_000, "the parked message counts")
+    eventually(lambda: used_bytes() >= 80_000, "the parked message counts")
+    vhost.close()
+    vhost.node.restart()
+    eventually(lambda: used_bytes() >= 80_000, "its body and its headers still count")
     assert queue.erase() == 1
     eventually(lambda: used_bytes() == 0, "the space is free")
 

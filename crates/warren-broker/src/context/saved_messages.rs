@@ -141,8 +141,9 @@ impl Broker {
             }
             let (host, settings) = {
                 let catalogue = self.catalogue().read();
+                saved_purges::remove_purged(&catalogue, queue_of(lane), revision, &mut messages);
                 match catalogue.queue_by_id(queue_of(lane)) {
-                    Some(spec) if is_source(spec) && !saved_purges::is_purged(&catalogue, lane, revision) => {
+                    Some(spec) if is_source(spec) && !messages.is_empty() => {
                         (spec.host, catalogue.queue_settings(spec))
                     }
                     Some(_) | None => return Returned::Obsolete,

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use warren_catalogue::Catalogue;
 use warren_proto::catalogue::{Command, ParameterRecord};
-use warren_proto::history::queue_of;
 use warren_proto::operate::OperatorRequest;
-use warren_types::{GroupId, QueueHost, QueueId, QueueSpec, ReplyCode};
+use warren_proto::shard::ImportedMessage;
+use warren_types::{GroupId, QueueHost, QueueId, QueueSpec, ReplyCode, UnixMillis};
 
 use super::Broker;
+use crate::clock;
 use crate::cluster::requests::NODE_TIMEOUT;
 
 const PREFIX: &str = "internal_purge_";
@@ -31,6 +32,8 @@ struct RecordedPurge {
     scope: PurgeScope,
     /// The purging node's revision before it proposed this record.
     revision: u64,
+    /// The time of the purge, which decides whether a scheduled message had become ready.
+    time_ms: u64,
 }
 
 impl RecordedPurge {
@@ -39,15 +42,32 @@ impl RecordedPurge {
     }
 
     fn name(&self) -> String {
-        format!("{PREFIX}{:x}_{:?}_{:x}", self.queue, self.scope, self.revision)
+        let scope = match self.scope {
+            PurgeScope::Ready => "ready",
+            PurgeScope::Scheduled => "scheduled",
+        };
+        format!("{PREFIX}{:x}_{scope}_{:x}", self.queue, self.revision)
+    }
+
+    /// Whether the purge would have removed a message with this due time from the queue.
+    fn covers(&self, due: Option<UnixMillis>) -> bool {
+        let was_scheduled = due.is_some_and(|due| due.0 > self.time_ms);
+        was_scheduled == (self.scope == PurgeScope::Scheduled)
     }
 }
 
-/// Whether the messages of a lane that were saved at `revision` have been purged since.
-pub(super) fn is_purged(catalogue: &Catalogue, lane: QueueId, revision: u64) -> bool {
-    let scope = if warren_queue::is_scheduled_lane(lane) { PurgeScope::Scheduled } else { PurgeScope::Ready };
-    RecordedPurge::all(catalogue)
-        .any(|purge| (purge.queue, purge.scope) == (queue_of(lane).0, scope) && purge.revision >= revision)
+/// Removes those messages of a queue that were saved at `revision`, and have been purged since.
+pub(super) fn remove_purged(
+    catalogue: &Catalogue,
+    queue: QueueId,
+    revision: u64,
+    messages: &mut Vec<ImportedMessage>,
+) {
+    for purge in RecordedPurge::all(catalogue) {
+        if purge.queue == queue.0 && purge.revision >= revision {
+            messages.retain(|saved| !purge.covers(warren_queue::saved_due_time(saved)));
+        }
+    }
 }
 
 impl Broker {
@@ -83,11 +103,12 @@ impl Broker {
         }
         if self.may_any_node_have_saved() {
             purges.sort_by_key(|purge| purge.revision);
-            let latest =
-                BTreeMap::from_iter(purges.iter().map(|purge| ((purge.queue, purge.scope), purge.revision)));
+            // Only a purge of the ready messages covers everything that an earlier one does.
+            let ready = purges.iter().filter(|purge| purge.scope == PurgeScope::Ready);
+            let latest = BTreeMap::from_iter(ready.map(|purge| ((purge.queue, purge.scope), purge.revision)));
             let catalogue = self.catalogue().read();
             purges.retain(|purge| {
-                latest.get(&(purge.queue, purge.scope)) != Some(&purge.revision)
+                latest.get(&(purge.queue, purge.scope)).is_some_and(|latest| purge.revision < *latest)
                     || catalogue.queue_by_id(QueueId(purge.queue)).is_none()
             });
         }
@@ -104,7 +125,8 @@ impl Broker {
         if !self.may_any_node_have_saved() {
             return;
         }
-        let purge = RecordedPurge { queue: queue.0, scope, revision: self.catalogue().current_revision() };
+        let (revision, time_ms) = (self.catalogue().current_revision(), clock::now().0);
+        let purge = RecordedPurge { queue: queue.0, scope, revision, time_ms };
         let Ok(value) = serde_json::to_string(&purge) else { return };
         let record = ParameterRecord { vhost: None, component: String::new(), name: purge.name(), value };
         let broker = Arc::clone(self);

@@ -60,6 +60,9 @@ impl Broker {
             Arc::clone(&context.dead_letters),
         );
         period.spawn(running.clone().run_until_cancelled_owned(retries));
+        let samples =
+            crate::messages::history::sample::run(Arc::clone(&self.sessions), Arc::clone(&self.quotas));
+        period.spawn(running.clone().run_until_cancelled_owned(samples));
         host::host_transient(context, self.node());
         self.resume_hosting();
         period.spawn(background::delete_queues(Arc::clone(self), running.clone()));

@@ -190,6 +190,9 @@ fn start(
     let consumer_groups = Arc::new(GroupCoordinator::new(is_first_leader));
     let clock = HostClock::new();
     let mut machine = HostLeader::open(config, opening, nodes, clock.now());
+    if let Backend::Raft { replica, .. } = &backend {
+        replica.with_histories(|store| machine.measure_parked(store));
+    }
     if let Some(locality) = &locality {
         machine.inherit_counters(&locality.take_counters());
     }

@@ -11,7 +11,8 @@ use warren_proto::operate::{HostBytes, Taken, Tally};
 use warren_proto::session::Counts;
 use warren_proto::shard::StoredMessage;
 use warren_queue::{
-    BacklogState, ControlError, Controlled, MessageStatus, PositionSet, QueueLane, TotalsByType, WaitTimes,
+    BacklogState, ControlError, Controlled, MessageStatus, ParkedSample, PositionSet, QueueLane,
+    TotalsByType, WaitTimes,
 };
 use warren_types::groups::{GroupList, GroupQuery, QueueControl, ScheduledAction};
 use warren_types::history::{Actor, Cause, Pressure};
@@ -130,6 +131,10 @@ pub(crate) enum HistoryCommand {
     Unpark { queue: QueueId, entries: Vec<(Cause, PositionRange)>, answer: oneshot::Sender<()> },
     /// Returns the queues that have messages parked for a cause.
     ListParking { cause: ParkCause, answer: oneshot::Sender<Vec<QueueId>> },
+    /// Returns the queues whose parked messages need a new sample.
+    ListUnsampled { answer: oneshot::Sender<Vec<QueueId>> },
+    /// Updates the estimated size of a queue's parked messages.
+    RecordSample { queue: QueueId, sample: ParkedSample },
     /// Closes deleted queues. Responds once that is committed, after which they park nothing more.
     Close { queues: Vec<QueueId>, answer: oneshot::Sender<()> },
 }

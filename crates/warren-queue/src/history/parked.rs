@@ -33,7 +33,7 @@ pub struct ParkedState {
 }
 
 impl ParkedState {
-    pub(super) fn of(store: &dyn HistoryStore, queue: QueueId) -> Self {
+    pub(crate) fn of(store: &dyn HistoryStore, queue: QueueId) -> Self {
         let parked = store.parked(queue);
         let oldest = parked.iter().filter_map(|(cause, _)| store.oldest_parked(queue, cause)).min();
         Self { parked, evictable: store.evictable(queue), oldest }

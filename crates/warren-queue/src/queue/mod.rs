@@ -94,7 +94,7 @@ pub(crate) use publish_ids::PublishIds;
 pub use queued_keys::reencode_key_record;
 pub(crate) use queued_keys::{KeyOwner, KeyRecord};
 pub(crate) use recent_history::Browse;
-pub use republish::{is_scheduled_lane, republish};
+pub use republish::{republish, saved_due_time};
 pub(crate) use settle::ReturnMode;
 pub use stored::reencode_side_entry;
 pub(crate) use stored::{KeyEntry, SideChanges};

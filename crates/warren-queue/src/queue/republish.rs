@@ -7,18 +7,18 @@ use warren_message::scheduling::delivery_time;
 use warren_message::{Properties, Property, PropertyValue, with_header, with_property};
 use warren_proto::shard::ImportedMessage;
 use warren_types::{
-    AMQPValue, MIGRATION_REDELIVERED_HEADER, Message, QueueId, QueueSettings, SessionPublish, ShortStr,
-    UnixMillis,
+    AMQPValue, MIGRATION_REDELIVERED_HEADER, Message, QueueSettings, SessionPublish, ShortStr, UnixMillis,
 };
 
 use super::backlog::DELIVERY_COUNT_HEADER;
 use super::delayed::Delayed;
 use crate::lane::LaneId;
 
-/// Whether a stored lane holds scheduled messages.
+/// Returns when a saved message is due, or `None` if it was not scheduled at the time of the save.
 #[must_use]
-pub fn is_scheduled_lane(lane: QueueId) -> bool {
-    LaneId::split(lane).1.is_bucket()
+pub fn saved_due_time(saved: &ImportedMessage) -> Option<UnixMillis> {
+    let lane = LaneId::split(saved.places.first()?.queue).1;
+    lane.is_bucket().then(|| Delayed::due_at(saved.time, &saved.message))
 }
 
 /// Returns the publish that restores a saved message, or `None` if it has expired and needs no dead-lettering. Its delay and
@@ -29,10 +29,11 @@ pub fn republish(
     settings: &QueueSettings,
     now: UnixMillis,
 ) -> Option<SessionPublish> {
+    let due = saved_due_time(&saved);
     let ImportedMessage { places, time, mut message } = saved;
     let place = places.first()?;
-    let enqueued_at = if is_scheduled_lane(place.queue) { Delayed::due_at(time, &message) } else { time };
-    let delay_ms = if is_scheduled_lane(place.queue) { enqueued_at.0.saturating_sub(now.0) } else { 0 };
+    let enqueued_at = due.unwrap_or(time);
+    let delay_ms = due.map_or(0, |due| due.0.saturating_sub(now.0));
     let delay_ms = u32::try_from(delay_ms).unwrap_or(u32::MAX);
     if delay_ms == 0 {
         reduce_ttl(&mut message, settings, now.0.saturating_sub(enqueued_at.0))?;
@@ -74,7 +75,7 @@ fn set_header(message: &mut Message, name: &str, value: i64) {
 mod tests {
     use warren_message::PropertiesBuilder;
     use warren_proto::shard::ImportedPlace;
-    use warren_types::Position;
+    use warren_types::{Position, QueueId};
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_proto::history::{HistoryOp, HistoryUsage};
 use warren_proto::shard::OpeningState;
 use warren_types::history::{Cause, Erasure, HistoryLimits, Pressure, RemovalReason};
-use warren_types::parking::ParkedLimits;
+use warren_types::parking::{ParkCause, ParkedLimits};
 use warren_types::{QueueId, UnixMillis};
 
 use super::HostLeader;
@@ -350,7 +350,7 @@ impl HostLeader {
             tracked.mean_other_bytes = queue.inventory.mean_other_bytes();
         }
         tracked.measure(trim.usage);
-        self.histories.parking.measure(id, trim.parked, tracked.mean_other_bytes);
+        self.histories.parking.measure(id, trim.parked);
         self.worklist.mark_changed(id);
         tracked.is_behind = trim.is_partial;
         tracked.cap.take_if(|_| !trim.is_partial);
@@ -424,7 +424,7 @@ impl HostLeader {
         let (remains, others): (Vec<_>, Vec<_>) =
             lanes.into_iter().partition(|lane| lane.holds_messages() || *lane == LaneId::PARKED);
         others.into_iter().for_each(|lane| self.batcher.drop_lane(lane.of(id)));
-        let cause = Cause::by_user(RemovalReason::QueueDeleted, &user);
+        let mut cause = Cause::by_user(RemovalReason::QueueDeleted, &user);
         let ranges = Vec::from_iter(remains.iter().map(|lane| lane.all()));
         let mean_other_bytes = queue.as_ref().map(|queue| queue.inventory.mean_other_bytes());
         let described = match queue {
@@ -432,6 +432,10 @@ impl HostLeader {
                 if directory.keeps_parked(id) {
                     let letters = self.histories.parking.abandon_dead_letters(queue, outputs);
                     self.batcher.archive(id, directory.history(id), letters);
+                    // A new leader cannot tell the retained dead letters from the other messages yet, so it keeps all.
+                    if queue.is_loading_stored_state() && directory.history(id).is_none() {
+                        cause.parked = Some(ParkCause::AtLeastOnce);
+                    }
                 }
                 queue.end_deliveries();
                 queue.describe(&cause, &ranges)

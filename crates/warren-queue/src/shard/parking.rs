@@ -21,16 +21,40 @@ use crate::{DeadLetterFailure, Output, PositionSet, QueueDirectory};
 const EVICTION_STEPS: usize = 1 << 16;
 
 /// The parked messages of one queue at the last check of its history.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Measured {
     state: ParkedState,
-    /// The estimated size of a message's properties and names.
-    mean_other_bytes: u64,
+    sample: ParkedSample,
+}
+
+/// The result of reading some of a queue's parked messages. The store knows only the sizes of their bodies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ParkedSample {
+    /// The number of messages that the sample stands for.
+    pub messages: u64,
+    /// When the last of them was parked.
+    pub newest: UnixMillis,
+    /// The mean size of a message without its body.
+    pub mean_other_bytes: u64,
 }
 
 impl Measured {
+    /// Messages beyond the sample count as empty, because an overestimate would evict messages.
+    fn mean_other_bytes(&self) -> u64 {
+        let messages = self.state.parked.total().messages;
+        let total = self.sample.mean_other_bytes.saturating_mul(self.sample.messages.min(messages));
+        total.checked_div(messages).unwrap_or_default()
+    }
+
+    /// Whether the number of messages has changed by more than an eighth, or evictions have replaced them.
+    fn needs_sample(&self) -> bool {
+        let ParkedState { parked, evictable, .. } = self.state;
+        parked.total().messages.abs_diff(self.sample.messages) > self.sample.messages / 8
+            || (evictable.bytes > 0 && evictable.oldest > self.sample.newest)
+    }
+
     fn overhead(&self) -> u64 {
-        self.mean_other_bytes.max(HistoryUsage::OVERHEAD_BYTES)
+        self.mean_other_bytes().max(HistoryUsage::OVERHEAD_BYTES)
     }
 
     fn amount(&self, causes: impl Iterator<Item = ParkCause>) -> ParkedAmount {
@@ -66,11 +90,11 @@ impl Parking {
         self.arrival_lanes.iter().copied()
     }
 
-    pub(super) fn measure(&mut self, id: QueueId, state: ParkedState, mean_other_bytes: u64) {
+    pub(super) fn measure(&mut self, id: QueueId, state: ParkedState) {
         if state.parked.is_empty() {
             self.remove(id);
         } else {
-            self.measured.insert(id, Measured { state, mean_other_bytes });
+            self.measured.entry(id).or_default().state = state;
         }
     }
 
@@ -114,7 +138,7 @@ impl Parking {
     pub(super) fn protected_bytes(&self, id: QueueId) -> u64 {
         self.measured.get(&id).map_or(0, |measured| {
             let ParkedAmount { messages, bytes } = measured.amount(ParkCause::protected());
-            bytes.saturating_add(messages.saturating_mul(measured.mean_other_bytes))
+            bytes.saturating_add(messages.saturating_mul(measured.mean_other_bytes()))
         })
     }
 
@@ -196,6 +220,29 @@ impl HostLeader {
         let unparked = entries.into_iter().map(|(cause, range)| (Cause { parked: None, ..cause }, range));
         self.batcher.unpark(id, limits, unparked.collect());
         self.batcher.defer_removal(ticket);
+    }
+
+    /// Counts the parked messages that a new leader inherits. Until then they would not count towards `max-bytes`.
+    pub fn measure_parked(&mut self, store: &dyn HistoryStore) {
+        for id in Vec::from_iter(self.histories.queues().filter(|id| !store.parked(*id).is_empty())) {
+            self.histories.parking_mut().measure(id, ParkedState::of(store, id));
+            self.worklist.mark_changed(id);
+        }
+    }
+
+    /// Returns the queues, including deleted ones, that need a new [`ParkedSample`].
+    #[must_use]
+    pub fn queues_to_sample(&self) -> Vec<QueueId> {
+        let measured = self.histories.parking().measured.iter();
+        measured.filter(|(_, measured)| measured.needs_sample()).map(|(id, _)| *id).collect()
+    }
+
+    /// Updates the estimated size of a queue's parked messages.
+    pub fn record_sample(&mut self, id: QueueId, sample: ParkedSample) {
+        if let Some(measured) = self.histories.parking_mut().measured.get_mut(&id) {
+            measured.sample = sample;
+            self.worklist.mark_changed(id);
+        }
     }
 
     /// Returns the queues, including deleted ones, that had messages parked for this cause at their last check.

@@ -6,6 +6,7 @@ pub(crate) mod pressure;
 mod purge;
 mod replay;
 pub(crate) mod retry;
+pub(crate) mod sample;
 pub(super) mod search;
 mod selection;
 mod source;

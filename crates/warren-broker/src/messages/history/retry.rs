@@ -6,23 +6,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 use warren_proto::operate::history::HistoryFilter;
 use warren_queue::{DeadLetter, DeathReason, PositionSet};
 use warren_store::StoreError;
 use warren_types::parking::{ParkCause, ParkCauses};
-use warren_types::{PositionRange, QueueHost, QueueId, QueueSettings, QueueSpec};
+use warren_types::{PositionRange, QueueId, QueueSettings, QueueSpec};
 
 use super::entries::one_by_one;
-use super::source::{History, HistorySource};
+use super::source::{History, HistorySource, list_queues};
 use crate::mailbox::Mailbox;
 use crate::publishing::dead_letter::{BACKOFF_MAX, BACKOFF_MIN};
 use crate::queues::dead_letter_job::{DeadLetterCompletions, DeadLetterJob};
-use crate::queues::hosts::HostInput;
-use crate::queues::inspection::{HistoryCommand, Inspection};
+use crate::queues::inspection::HistoryCommand;
 use crate::session::Sessions;
 
 /// The limits of a batch. One message is always allowed.
@@ -44,7 +41,8 @@ struct Schedule {
 /// The result of one batch.
 struct Sent {
     stored: u64,
-    failed: u64,
+    /// Whether a dead letter has failed, or the batch had none.
+    is_blocked: bool,
     /// The number of the next entry; `None` at the end of the history.
     next: Option<u64>,
 }
@@ -62,7 +60,8 @@ pub(crate) async fn run(sessions: Arc<Sessions>, jobs: Arc<Mailbox<DeadLetterJob
             () = tokio::time::sleep_until(next_poll) => {}
         }
         if Instant::now() >= next_poll {
-            let waiting = waiting_queues(&sessions).await;
+            let command = |answer| HistoryCommand::ListParking { cause: ParkCause::AtLeastOnce, answer };
+            let waiting = list_queues(&sessions, command).await;
             schedules
                 .retain(|queue, schedule| schedule.due.is_none() || waiting.binary_search(queue).is_ok());
             let first = Schedule { due: Some(Instant::now()), backoff: BACKOFF_MIN, later: 0 };
@@ -76,22 +75,6 @@ pub(crate) async fn run(sessions: Arc<Sessions>, jobs: Arc<Mailbox<DeadLetterJob
             attempts.push(attempt(&sessions, &jobs, *queue, *schedule));
         }
     }
-}
-
-/// Returns the queues that have such dead letters, in ascending order.
-async fn waiting_queues(sessions: &Sessions) -> Vec<QueueId> {
-    let shards = sessions.hosts.entries().into_iter().filter(|(host, _)| matches!(host, QueueHost::Shard(_)));
-    let requests = shards.map(|(_, handle)| async move {
-        let (answer, response) = oneshot::channel();
-        let command = HistoryCommand::ListParking { cause: ParkCause::AtLeastOnce, answer };
-        handle.inputs().send(HostInput::Inspect(Inspection::History(command))).await.ok()?;
-        response.await.ok()
-    });
-    // A shard that does not respond must not hold up the others.
-    let responses = join_all(requests.map(|request| tokio::time::timeout(BACKOFF_MIN, request))).await;
-    let mut queues = Vec::from_iter(responses.into_iter().flatten().flatten().flatten());
-    queues.sort_unstable();
-    queues
 }
 
 /// Sends a queue's dead letters in order while they are taken, and returns when to try again.
@@ -143,7 +126,7 @@ impl<'a> Retry<'a> {
             let sent = self.send_batch(from).await?;
             *stored += sent.stored;
             from = sent.next?;
-            if sent.failed > 0 {
+            if sent.is_blocked {
                 return Some(from);
             }
         }
@@ -165,7 +148,7 @@ impl<'a> Retry<'a> {
         let positions: PositionSet = stored.map(|result| PositionRange::one(result.position)).collect();
         let stored = positions.count();
         self.source.unpark(positions, from).await?;
-        Some(Sent { stored, failed: count as u64 - stored, next })
+        Some(Sent { stored, is_blocked: stored < count.max(1) as u64, next })
     }
 }
 

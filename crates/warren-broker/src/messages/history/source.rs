@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
 use warren_catalogue::Feature;
 use warren_proto::history::HistoryUsage;
 use warren_proto::operate::history::{HistoryFilter, HistorySummary, ReplayHistory, SummarizeHistory};
@@ -21,6 +24,8 @@ use crate::session::Sessions;
 
 /// Maximum number of ranges whose parking one record ends.
 const UNPARKED_RANGES_MAX: usize = 4096;
+/// How long a listing waits for a shard. One that does not respond must not hold up the others.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The entries that a history had when a request began.
 pub(super) struct History {
@@ -210,6 +215,23 @@ impl HistorySource {
             bytes
         })
     }
+}
+
+/// Returns the queues that the shards which this node leads list for a command, in ascending order.
+pub(super) async fn list_queues(
+    sessions: &Sessions,
+    command: fn(oneshot::Sender<Vec<QueueId>>) -> HistoryCommand,
+) -> Vec<QueueId> {
+    let shards = sessions.hosts.entries().into_iter().filter(|(host, _)| matches!(host, QueueHost::Shard(_)));
+    let requests = shards.map(|(_, handle)| async move {
+        let (answer, response) = oneshot::channel();
+        handle.inputs().send(HostInput::Inspect(Inspection::History(command(answer)))).await.ok()?;
+        response.await.ok()
+    });
+    let responses = join_all(requests.map(|request| tokio::time::timeout(LISTING_TIMEOUT, request))).await;
+    let mut queues = Vec::from_iter(responses.into_iter().flatten().flatten().flatten());
+    queues.sort_unstable();
+    queues
 }
 
 /// Sends a command that has no response.

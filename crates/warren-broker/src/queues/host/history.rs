@@ -98,6 +98,10 @@ impl HostTask {
             HistoryCommand::ListParking { cause, answer } => {
                 let _gone = answer.send(self.machine.queues_with_parked(cause));
             }
+            HistoryCommand::ListUnsampled { answer } => {
+                let _gone = answer.send(self.machine.queues_to_sample());
+            }
+            HistoryCommand::RecordSample { queue, sample } => self.machine.record_sample(queue, sample),
             HistoryCommand::Close { queues, answer } => {
                 queues.into_iter().for_each(|queue| self.step(Input::QueueDeleted(queue)));
                 let ticket = self.removals.ticket(answer);

@@ -16,6 +16,7 @@ use warren_queue::{
     LeaderConfig, MemoryStore, Output, SessionKey, plan_trim, read_ranges,
 };
 use warren_types::history::Erasure;
+use warren_types::parking::ParkCause;
 use warren_types::{NodeId, Position, QueueHost, QueueSettings, SessionId, UnixMillis};
 
 use crate::case::{Case, Fault, LeaderChange, Observation, Op, START_MS, Settings, Setup};
@@ -282,7 +283,20 @@ impl<'a> Cluster<'a> {
         }
         self.config.term.0 += 1;
         self.leader = HostLeader::open(self.config.clone(), self.store.opening_state(), &NODES, self.now);
+        self.leader.measure_parked(&self.store);
+        self.check_parked_bytes();
         self.step(Input::Tick);
+    }
+
+    /// Checks that the protected parked messages count towards `max-bytes`.
+    fn check_parked_bytes(&mut self) {
+        let parked = self.store.parked(Q);
+        let protected: u64 = ParkCause::protected().map(|cause| parked.of(cause).bytes).sum();
+        if self.directory.queues.contains_key(&Q) {
+            let counted: u64 =
+                self.leader.usage_by_vhost(&self.directory).values().map(|one| one.bytes).sum();
+            assert!(counted >= protected, "{protected} bytes are parked, but only {counted} count");
+        }
     }
 
     /// Runs until nothing is in flight.

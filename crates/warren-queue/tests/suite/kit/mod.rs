@@ -261,6 +261,7 @@ impl Harness {
         self.pending_reads.clear();
         let nodes: Vec<NodeId> = nodes.iter().map(|node| NodeId(*node)).collect();
         self.leader = HostLeader::open(self.config.clone(), self.store.opening_state(), &nodes, self.now);
+        self.leader.measure_parked(&self.store);
         self.frames.clear();
         self.seqs.clear();
         self.flush();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use warren_proto::operate::history::ParkMessages;
 use warren_proto::session::{Counts, SessionResponse};
-use warren_queue::DeadLetterFailure;
+use warren_queue::{DeadLetterFailure, ParkedSample};
 use warren_types::history::{Erasure, Pressure};
 use warren_types::parking::{ParkCause, ParkedAmount};
 
@@ -157,6 +157,38 @@ fn only_protected_messages_count_as_the_used_part_of_max_bytes() {
 }
 
 #[test]
+fn a_new_leader_counts_parked_messages_before_its_first_tick() {
+    let mut harness = harness_with(parking());
+    park(&mut harness, Q, ParkCause::ShovelReturned, &["1234"]);
+    park(&mut harness, Q, ParkCause::ShovelFiltered, &["1", "2"]);
+    let before = harness.leader.usage_by_vhost(&harness.directory).clone();
+    harness.fail_over(0, &[]);
+    assert_eq!(*harness.leader.usage_by_vhost(&harness.directory), before);
+}
+
+#[test]
+fn only_a_sample_of_the_parked_messages_changes_the_estimate_of_their_headers() {
+    let mut harness = harness_with(parking());
+    let evictable =
+        |harness: &mut Harness| harness.leader.usage_by_vhost(&harness.directory)["/"].evictable[&Q];
+    let large = with_header("a", "large", AMQPValue::LongString("x".repeat(50_000).into()));
+    harness.publish_messages(1, vec![large]);
+    park(&mut harness, Q, ParkCause::ShovelFiltered, &["1", "2"]);
+    assert_eq!((evictable(&mut harness).bytes, harness.leader.queues_to_sample()), (2 * SIZE, vec![Q]));
+
+    let newest = evictable(&mut harness).newest;
+    harness.leader.record_sample(Q, ParkedSample { messages: 2, newest, mean_other_bytes: 1000 });
+    assert_eq!((evictable(&mut harness).bytes, harness.leader.queues_to_sample()), (2002, vec![]));
+
+    park(&mut harness, Q, ParkCause::ShovelFiltered, &["3", "4"]);
+    assert_eq!((evictable(&mut harness).bytes, harness.leader.queues_to_sample()), (2004, vec![Q]));
+
+    evict(&mut harness, 2 * SIZE);
+    harness.wait(0);
+    assert_eq!((bodies(&harness, Q).len(), harness.leader.queues_to_sample()), (2, vec![Q]));
+}
+
+#[test]
 fn parked_messages_outlast_the_expiry_of_their_queue() {
     for is_notified in [true, false] {
         let mut harness = harness_with(parking());
@@ -191,6 +223,18 @@ fn the_expiry_of_a_queue_parks_its_dead_letters_unless_they_arrive() {
     harness.input(Input::DeadLettered { queue: Q, position: Position(1) });
     wait_and_settle(&mut harness, 0);
     assert_eq!(causes(&harness), [("pending".to_owned(), Some(ParkCause::AtLeastOnce))]);
+}
+
+#[test]
+fn a_new_leader_parks_the_retained_dead_letters_of_a_queue_that_has_expired() {
+    let mut harness = harness_with(QueueSettings { keeps_dead_letters: true, ..dead_lettering() });
+    harness.publish(1, &["retained"]);
+    wait_and_settle(&mut harness, 0);
+    expire_queue(&mut harness);
+    harness.hold_reads = true;
+    harness.fail_over(0, &[]);
+    wait_and_settle(&mut harness, 0);
+    assert_eq!(causes(&harness), [("retained".to_owned(), Some(ParkCause::AtLeastOnce))]);
 }
 
 #[test]
