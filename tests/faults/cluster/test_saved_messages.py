@@ -2,10 +2,12 @@
 
 import os
 import stat
+import time
 
 import pytest
 from kit import amqp, problems
 from kit.cluster import Cluster
+from kit.faketime import Clock
 from kit.network import Network
 from kit.private_disk import use_private_disk
 from kit.wait import eventually
@@ -76,6 +78,32 @@ def test_saved_messages_return_unless_their_queue_was_purged_or_deleted(cluster)
     eventually(lambda: not saved_files(host), "the messages have returned")
     assert take_all(host, "kept") == [(body, at == 0) for at, body in enumerate([*BODIES, b"new"])]
     assert take_all(host, "purged") == take_all(host, "deleted") == [(b"new", False)]
+
+
+def test_a_purge_covers_the_scheduled_messages_that_had_become_ready(binary, tmp_path):
+    cluster = Cluster(binary, tmp_path)
+    host, *others = cluster.nodes
+    clock, hour_ms = Clock(*cluster.nodes), 3_600_000
+    with cluster:
+        client, now_ms = connect(host), int(time.time() * 1000)
+        for queue in "ready", "all":
+            client.declare(1, queue)
+            for body, hours in (b"due", 1), (b"far", 3):
+                headers = {"x-opt-delivery-time": now_ms + hours * hour_ms}
+                client.publish_confirmed(1, "", queue, body, headers=headers)
+        client.close()
+        stop_last(host)
+        clock.advance(2 * hour_ms // 1000)
+        start(*others)
+        eventually(lambda: others[0].ask("queues", "purge", "ready")[0] == 0, "the queue is purged", 90)
+        assert others[0].ask("queues", "purge", "all", "--include-delayed")[0] == 0
+        # The purges must outlast the nodes that have seen them, and the due time of the other message.
+        for node in others:
+            node.kill()
+        clock.advance(2 * hour_ms // 1000)
+        start(*cluster.nodes)
+        eventually(lambda: not saved_files(host), "the messages have returned")
+        assert (take_all(host, "ready"), take_all(host, "all")) == ([(b"far", False)], [])
 
 
 def test_a_crash_while_saving_keeps_the_written_part_through_a_restart_of_all_nodes(cluster):
@@ -198,11 +226,23 @@ def test_a_backlog_moves_even_if_the_disk_is_too_full_to_save_it(binary, tmp_pat
     host.options += ["--shutdown-timeout-ms", "200000"]
     use_private_disk(host, 2, "saved-messages")
     numbers = [b"%03d" % number for number in range(48)]
-    with Network(cluster) as network, cluster:
+    with cluster:
         client = connect(host)
         fill(client, "jobs", [number + FILLER for number in numbers])
         client.close()
-        network.delays_s[host] = 0.05
-        assert host.stop(200) == 0
-        assert "No space left" in host.log_path.read_text()
+        # No node can take the backlog at first, so the part that fits on the disk is kept until one can.
+        for node in cluster.nodes[:2]:
+            node.restart("--memory-high-watermark", "1MB")
+        eventually(
+            lambda: problems.listed(host).get("low_memory", {}).get("count") == 2,
+            "both are low on memory",
+            60,
+        )
+        host.process.terminate()
+        eventually(lambda: "No space left" in host.log_path.read_text(), "the save fails", 60)
+        assert "deleted the incomplete save" not in host.log_path.read_text()
+        other.restart()
+        assert host.process.wait(timeout=200) == 0
+        assert "deleted the incomplete save" in host.log_path.read_text()
+        cluster.nodes[1].restart()
         assert [number for number, _ in take_all(other, "jobs")] == numbers

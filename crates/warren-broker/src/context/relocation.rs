@@ -67,7 +67,9 @@ impl Broker {
             self.save(remainder).await
         };
         let forward = async {
-            self.forward_saved(departure).await && self.forward_unsaved(departure, unsaved.as_ref()).await
+            (unsaved.is_none() || self.discard_partial_save(departure).await)
+                && self.forward_saved(departure).await
+                && self.forward_unsaved(departure, unsaved.as_ref()).await
         };
         let is_complete = tokio::select! {
             biased;
@@ -233,8 +235,7 @@ impl Broker {
         }
         let (data_dir, incarnation) = (self.config().data_dir.clone(), self.incarnation());
         let (at, queues) = (SavedAt { cluster, revision: remainder.revision }, remainder.queues.clone());
-        let directory = data_dir.clone();
-        let error = match file_operation(move || saved_files::save(&directory, incarnation, at, queues)).await
+        let error = match file_operation(move || saved_files::save(&data_dir, incarnation, at, queues)).await
         {
             Ok(path) => {
                 info!(messages, path = %path.display(), "saved the messages of transient queues");
@@ -243,11 +244,23 @@ impl Broker {
             Err(error) => error,
         };
         warn!(messages, %error, "failed to save the messages of transient queues");
-        // If no node can take them either, the part that was written is kept for the next start.
-        if !self.successors().is_empty() {
-            drop(file_operation(move || saved_files::discard_incomplete(&data_dir)).await);
-        }
         Some(remainder)
+    }
+
+    /// Deletes what a failed save has written, once a node can take the messages. The next start would return them again,
+    /// even after a purge. Returns false if no node can, in which case the file stays.
+    async fn discard_partial_save(&self, departure: Departure) -> bool {
+        while self.successors().is_empty() {
+            if !self.prepare_retry(departure).await {
+                return false;
+            }
+        }
+        let data_dir = self.config().data_dir.clone();
+        match file_operation(move || saved_files::discard_incomplete(&data_dir)).await {
+            Ok(()) => info!("deleted the incomplete save; sending its messages from memory"),
+            Err(error) => warn!(%error, "failed to delete an incomplete save"),
+        }
+        true
     }
 
     /// Publishes the saved messages to their queues' new hosts, and returns whether none is left.
