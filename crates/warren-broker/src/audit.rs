@@ -199,6 +199,11 @@ impl Audit {
     pub fn reset_attempts(&self) {
         *self.0.attempts.lock() = Attempts::default();
     }
+
+    /// Lets the next refusals be logged, however many preceded them. Tests use this to check every refusal's line.
+    pub fn reset_refusal_limit(&self) {
+        self.0.refusals.reset();
+    }
 }
 
 /// Logs that the current [`Actor`] is about to change the log level.

@@ -399,47 +399,46 @@ fn escape_label(value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::FakeBroker;
+    use crate::testing::TestNode;
 
-    #[tokio::test]
-    async fn metrics_cover_only_this_nodes_queues() {
-        let page = FakeBroker::default().metrics(&View::Aggregated).await;
-        for line in [
-            "warren_queues 1",
+    #[tokio::test(flavor = "multi_thread")]
+    async fn metrics_count_queues_clients_and_messages() {
+        let node = TestNode::start().await;
+        let mut connection = node.connect("guest").await;
+        connection.publish("logs", "a/b", "four").await;
+        connection.consume("hello").await;
+        let lines = [
+            "warren_ready 1",
+            "warren_queues 3",
             "warren_queue_messages_ready 3",
             "warren_queue_messages_unacked 1",
             "rabbitmq_queue_messages 4",
-            "warren_shards 2",
+            "warren_shards 1",
             "warren_shards_led 1",
-            "warren_shards_without_leader 1",
-            "warren_replication_lag_entries 7",
+            "warren_shards_without_leader 0",
+            "warren_replication_lag_entries 0",
             "warren_connections 1",
-            "rabbitmq_channels 2",
-            "rabbitmq_global_messages_received_total{protocol=\"amqp091\"} 9",
-            "rabbitmq_global_messages_received_confirm_total{protocol=\"amqp091\"} 1",
-            "rabbitmq_global_publishers{protocol=\"amqp091\"} 4",
-            "rabbitmq_global_publishers{protocol=\"stomp12\"} 1",
+            "rabbitmq_channels 1",
+            "rabbitmq_global_messages_received_total{protocol=\"amqp091\"} 4",
+            "rabbitmq_global_messages_received_confirm_total{protocol=\"amqp091\"} 4",
+            "rabbitmq_global_messages_routed_total{protocol=\"amqp091\"} 4",
+            "rabbitmq_global_publishers{protocol=\"amqp091\"} 1",
             "rabbitmq_global_publishers{protocol=\"stream\"} 0",
             "rabbitmq_stream_consumer_max_offset_lag 0",
-            "rabbitmq_global_messages_received_confirm_total{protocol=\"stomp12\"} 1",
-            "rabbitmq_global_messages_routed_total{protocol=\"stomp12\"} 1",
-            "rabbitmq_message_size_bytes_sum{protocol=\"stomp12\"} 50",
-            "rabbitmq_message_size_bytes_sum{protocol=\"amqp091\"} 1050",
-            "warren_commit_seconds_sum 0.003",
-            "rabbitmq_raft_log_commit_index 27",
-            "rabbitmq_queue_messages_published_total 6",
+            "rabbitmq_message_size_bytes_sum{protocol=\"amqp091\"} 17",
+            "rabbitmq_queue_messages_published_total 4",
             "rabbitmq_channel_messages_unroutable_returned_total 0",
             "rabbitmq_channel_messages_unroutable_dropped_total 0",
-            "rabbitmq_resident_memory_limit_bytes 1000",
-        ] {
-            assert!(page.lines().any(|printed| printed == line), "{line} in\n{page}");
-        }
+            "rabbitmq_resident_memory_limit_bytes 1099511627776",
+        ];
+        node.wait_for_metrics(|| View::Aggregated, &lines).await;
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn each_metric_appears_once_after_its_help_and_type() {
+        let node = TestNode::start().await;
         for view in [View::Aggregated, View::PerObject, View::MemoryBreakdown] {
-            let page = FakeBroker::default().metrics(&view).await;
+            let page = node.metrics(view).await;
             let mut lines = page.lines().peekable();
             let mut seen = Vec::new();
             while let Some(help) = lines.next() {
@@ -458,9 +457,10 @@ mod tests {
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn every_metric_of_the_public_dashboards_exists_from_the_start() {
-        let page = FakeBroker::default().metrics(&View::Aggregated).await;
+        let node = TestNode::empty(|_| ()).await;
+        let page = node.metrics(View::Aggregated).await;
         let has = |series: &str| {
             let there = page.lines().any(|line| line.starts_with(&format!("{series} ")));
             assert!(there, "{series} in\n{page}");
@@ -497,9 +497,15 @@ mod tests {
             }
         }
         let bounds = ["100.0", "1000.0", "10000.0", "100000.0", "1e+06", "1e+07", "5e+07", "1e+08", "+Inf"];
+        node.wait_until_serving().await;
+        node.client("guest").call("PUT", "/api/queues/%2F/q", serde_json::json!({})).await;
+        for size in [10, 500] {
+            node.client("guest").publish("q", &vec![0; size]).await;
+        }
         for (bound, count) in bounds.into_iter().zip([1, 2, 2, 2, 2, 2, 2, 2, 2]) {
-            let line = format!("rabbitmq_message_size_bytes_bucket{{{protocol},le=\"{bound}\"}} {count}");
-            assert!(page.lines().any(|printed| printed == line), "{line} in\n{page}");
+            let series = format!("rabbitmq_message_size_bytes_bucket{{{protocol},le=\"{bound}\"}}");
+            has(&series);
+            node.wait_for_metrics(|| View::Aggregated, &[&format!("{series} {count}")]).await;
         }
     }
 

@@ -24,6 +24,11 @@ impl<S: Clone + Ord + Send + 'static> Throttle<S> {
         Self { counts: Arc::new(Mutex::new(Counts::new(window))), report }
     }
 
+    /// Starts a new window.
+    pub(super) fn reset(&self) {
+        self.counts.lock().window_start = None;
+    }
+
     /// Returns whether to log a line. `limits` has each scope that the line belongs to, with its maximum number of
     /// lines per window. A suppressed line is reported under the first scope, one window later at most.
     pub(super) fn admits(&self, limits: &[(S, u32)]) -> bool {

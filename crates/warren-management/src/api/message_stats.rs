@@ -58,23 +58,27 @@ pub(super) fn for_exchange(flow: &ExchangeFlow) -> MessageStats {
 mod tests {
     use serde_json::json;
 
-    use crate::testing::Client;
+    use crate::testing::TestNode;
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn channels_connections_and_exchanges_report_message_stats() {
-        let client = Client::of("guest");
-        let channel = &client.get("/api/channels").await.body[0]["message_stats"];
-        assert_eq!((&channel["publish"], &channel["publish_details"]["rate"]), (&json!(10), &json!(2.0)));
-        assert_eq!((&channel["deliver_get"], &channel["ack"]), (&json!(4), &json!(3)));
-        let connection = "/api/connections/127.0.0.1%3A4000%20-%3E%20127.0.0.1%3A5672";
-        assert_eq!(client.get(connection).await.body["message_stats"]["publish"], 10);
-        let exchange = client.get("/api/exchanges/%2F/logs").await.body;
-        assert_eq!(exchange["message_stats"]["publish_in"], 7);
-        assert_eq!(exchange["message_stats"]["publish_out_details"]["rate"], 3.0);
+        let node = TestNode::start().await;
+        let client = node.client("guest");
+        let mut connection = node.connect("guest").await;
+        connection.publish("logs", "a/b", "four").await;
+        connection.consume("hello").await;
+        connection.ack_first().await;
+        let stats =
+            json!({ "message_stats": { "publish": 1, "publish_details": {}, "deliver_get": 2, "ack": 1 } });
+        client.wait_for("/api/channels", json!([stats])).await;
+        client.wait_for(&format!("/api/connections/{}", connection.segment()), stats).await;
+        let stats =
+            json!({ "message_stats": { "publish_in": 1, "publish_out": 1, "publish_out_details": {} } });
+        client.wait_for("/api/exchanges/%2F/logs", stats).await;
         let all = client.get("/api/exchanges/%2F").await.body;
-        assert_eq!(
-            (all[0].get("message_stats"), &all[1]["message_stats"]["publish_out"]),
-            (None, &json!(15))
-        );
+        let find =
+            |name: &str| all.as_array().unwrap().iter().find(|exchange| exchange["name"] == name).unwrap();
+        assert_eq!(find("amq.direct").get("message_stats"), None);
+        assert_eq!(find("logs")["message_stats"]["publish_out"], 1);
     }
 }

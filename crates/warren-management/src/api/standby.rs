@@ -29,7 +29,11 @@ const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// # Errors
 /// Returns 409 with the cluster's role.
 pub(crate) fn require_primary(admin: &dyn Admin) -> Result<(), ApiError> {
-    let reason = match admin.standby_role().0 {
+    require_primary_role(admin.standby_role().0)
+}
+
+fn require_primary_role(role: Role) -> Result<(), ApiError> {
+    let reason = match role {
         Role::Primary => return Ok(()),
         Role::Standby => "this cluster is a standby; send the request to the primary",
         Role::Yielding => "this cluster is yielding to its standby, which is being promoted",
@@ -204,5 +208,45 @@ fn describe_status(status: StandbyStatus) -> warren_api::StandbyStatus {
         snapshots: status.snapshots,
         received_bytes: status.received_bytes,
         error: status.error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use warren_broker::admin::Stage;
+    use warren_types::UnixMillis;
+
+    use super::*;
+
+    #[test]
+    fn every_role_but_the_primary_is_refused_by_name() {
+        assert_eq!(require_primary_role(Role::Primary), Ok(()));
+        for role in [Role::Standby, Role::Yielding, Role::Fenced, Role::Held] {
+            let refusal = require_primary_role(role);
+            assert!(
+                matches!(&refusal, Err(ApiError::Conflict(text)) if text.contains(role.as_str())),
+                "{refusal:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_fenced_cluster_reports_the_role_primary_and_a_cut_with_milliseconds() {
+        let status = StandbyStatus {
+            role: Role::Fenced,
+            epoch: 2,
+            stage: Stage::AwaitingRejoin,
+            lag: Some(Duration::from_millis(40)),
+            last_cut: Some(UnixMillis(1_700_000_000_000)),
+            copying: (1, 3),
+            ..StandbyStatus::default()
+        };
+        let expected = json!({
+            "role": "primary", "state": "fenced", "stage": "awaiting_rejoin", "epoch": 2, "lag_ms": 40,
+            "last_cut": "2023-11-14T22:13:20.000Z", "connected": false, "peer": null, "max_lag_ms": null,
+            "copy": { "remaining": 1, "total": 3 }, "snapshots": 0, "received_bytes": 0, "error": null,
+        });
+        assert_eq!(to_value(&describe_status(status)), expected);
     }
 }

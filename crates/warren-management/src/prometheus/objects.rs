@@ -166,61 +166,63 @@ async fn cluster(page: &mut Page, admin: &dyn Admin, selection: &Selection) {
 mod tests {
     use super::super::View;
     use super::*;
-    use crate::testing::FakeBroker;
+    use crate::testing::TestNode;
 
-    fn selection(pairs: &[(&str, &str)]) -> Selection {
-        let pairs = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        Selection::of(pairs.collect()).unwrap()
+    /// Renders the detailed page until it has these lines.
+    async fn detailed(node: &TestNode, pairs: &[(&str, &str)], lines: &[&str]) -> String {
+        let pairs = Vec::from_iter(pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        node.wait_for_metrics(|| View::Detailed(Selection::of(pairs.clone()).unwrap()), lines).await
     }
 
-    async fn detailed(pairs: &[(&str, &str)]) -> String {
-        FakeBroker::default().metrics(&View::Detailed(selection(pairs))).await
-    }
+    const READY: &str = "rabbitmq_detailed_queue_messages_ready{vhost=\"/\",queue=\"hello\"} 3";
 
-    fn has(page: &str, line: &str) {
-        assert!(page.lines().any(|printed| printed == line), "{line} in\n{page}");
-    }
-
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn the_detailed_page_has_the_requested_families() {
-        let coarse = detailed(&[("family", "queue_coarse_metrics"), ("family", "connection_metrics")]).await;
-        has(&coarse, "rabbitmq_detailed_queue_messages_ready{vhost=\"/\",queue=\"hello\"} 3");
-        has(&coarse, "rabbitmq_detailed_queue_messages{vhost=\"/\",queue=\"hello\"} 4");
-        let name = "127.0.0.1:4000 -> 127.0.0.1:5672";
-        has(
-            &coarse,
-            &format!("rabbitmq_detailed_connection_channels{{connection=\"{name}\",channel=\"{name}\"}} 2"),
-        );
-        assert!(!coarse.contains("queue_consumers") && !coarse.contains("theirs"), "{coarse}");
-        let bytes = detailed(&[("family", "queue_metrics")]).await;
-        has(&bytes, "rabbitmq_detailed_queue_messages_bytes{vhost=\"/\",queue=\"hello\"} 40");
-        let nothing = detailed(&[("family", "no_such_metrics")]).await;
+        let node = TestNode::start().await;
+        let connection = node.connect("guest").await;
+        let name = &connection.name;
+        let lines = [
+            READY,
+            "rabbitmq_detailed_queue_messages{vhost=\"/\",queue=\"hello\"} 3",
+            &format!("rabbitmq_detailed_connection_channels{{connection=\"{name}\",channel=\"{name}\"}} 1"),
+        ];
+        let families = [("family", "queue_coarse_metrics"), ("family", "connection_metrics")];
+        let coarse = detailed(&node, &families, &lines).await;
+        assert!(!coarse.contains("queue_consumers"), "{coarse}");
+        let bytes = "rabbitmq_detailed_queue_messages_bytes{vhost=\"/\",queue=\"hello\"} 13";
+        detailed(&node, &[("family", "queue_metrics")], &[bytes]).await;
+        let nothing = detailed(&node, &[("family", "no_such_metrics")], &[]).await;
         assert!(!nothing.contains("detailed_"), "{nothing}");
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn unselected_vhosts_are_omitted() {
-        let page = detailed(&[("family", "queue_coarse_metrics"), ("vhost", "other")]).await;
+        let node = TestNode::start().await;
+        let theirs = "rabbitmq_detailed_queue_messages{vhost=\"other\",queue=\"theirs\"} 0";
+        let page =
+            detailed(&node, &[("family", "queue_coarse_metrics"), ("vhost", "other")], &[theirs]).await;
         assert!(!page.contains("hello"), "{page}");
-        let page = detailed(&[("family", "vhost_status"), ("vhost", "/")]).await;
-        has(&page, "rabbitmq_cluster_vhost_status{vhost=\"/\"} 1");
+        let status = "rabbitmq_cluster_vhost_status{vhost=\"/\"} 1";
+        detailed(&node, &[("family", "vhost_status"), ("vhost", "/")], &[status]).await;
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn queues_are_chosen_by_name_and_by_pattern() {
+        let node = TestNode::start().await;
         for (key, value, is_there) in [
             ("queue", "hello", true),
             ("queue", "hell", false),
             ("queue_filter", "^he", true),
             ("queue_filter", "x", false),
         ] {
-            let page = detailed(&[("family", "queue_coarse_metrics"), (key, value)]).await;
+            let pairs = [("family", "queue_coarse_metrics"), (key, value)];
+            let page = detailed(&node, &pairs, is_there.then_some(READY).as_slice()).await;
             assert_eq!(page.contains("queue=\"hello\""), is_there, "{key}={value}\n{page}");
         }
         assert!(Selection::of(vec![("queue_filter".to_owned(), "(".to_owned())]).is_err());
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn the_detailed_page_has_node_and_shard_families() {
         let families = [
             "ra_metrics",
@@ -230,41 +232,48 @@ mod tests {
             "auth_attempt_metrics",
             "auth_attempt_metrics",
         ];
-        let page = detailed(&families.map(|family| ("family", family))).await;
-        has(&page, "rabbitmq_detailed_raft_log_commit_index{shard=\"1\"} 9");
-        has(&page, "rabbitmq_detailed_raft_commit_latency_seconds{shard=\"1\"} 0.002");
-        has(&page, "rabbitmq_detailed_process_resident_memory_bytes 55");
-        let families = ["channel_exchange_metrics", "channel_queue_metrics", "exchange_metrics"];
-        let clients = detailed(&families.map(|family| ("family", family))).await;
-        let channel = "channel=\"127.0.0.1:4000 -> 127.0.0.1:5672 (1)\",vhost=\"/\"";
-        has(
-            &clients,
-            &format!("rabbitmq_detailed_channel_messages_published_total{{{channel},exchange=\"logs\"}} 10"),
-        );
-        has(
-            &clients,
-            &format!("rabbitmq_detailed_channel_messages_acked_total{{{channel},queue=\"hello\"}} 3"),
-        );
-        let exchange = "vhost=\"/\",exchange=\"logs\"";
-        has(&clients, &format!("rabbitmq_detailed_exchange_messages_published_total{{{exchange}}} 7"));
-        has(&page, "rabbitmq_detailed_auth_attempts_total{protocol=\"http\"} 0");
+        let node = TestNode::start().await;
+        // The three messages were published over HTTP.
+        let logins = "rabbitmq_detailed_auth_attempts_total{protocol=\"http\"} 3";
+        let page = detailed(&node, &families.map(|family| ("family", family)), &[logins]).await;
+        for series in [
+            "raft_log_commit_index{shard=\"1\"}",
+            "raft_commit_latency_seconds{shard=\"1\"}",
+            "process_resident_memory_bytes",
+        ] {
+            assert!(page.contains(&format!("\nrabbitmq_detailed_{series} ")), "{series} in\n{page}");
+        }
         assert_eq!(page.matches("# TYPE rabbitmq_detailed_auth_attempts_total ").count(), 1);
+
+        let mut connection = node.connect("guest").await;
+        connection.publish("logs", "a/b", "four").await;
+        connection.consume("hello").await;
+        connection.ack_first().await;
+        let channel = format!("channel=\"{} (1)\",vhost=\"/\"", connection.name);
+        let lines = [
+            "rabbitmq_detailed_exchange_messages_published_total{vhost=\"/\",exchange=\"logs\"} 1",
+            &format!("rabbitmq_detailed_channel_messages_published_total{{{channel},exchange=\"logs\"}} 1"),
+            &format!("rabbitmq_detailed_channel_messages_acked_total{{{channel},queue=\"hello\"}} 1"),
+        ];
+        let families = ["channel_exchange_metrics", "channel_queue_metrics", "exchange_metrics"];
+        detailed(&node, &families.map(|family| ("family", family)), &lines).await;
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn the_per_object_page_has_each_queue_instead_of_totals() {
-        let page = FakeBroker::default().metrics(&View::PerObject).await;
-        has(&page, "rabbitmq_queue_messages_ready{vhost=\"/\",queue=\"hello\"} 3");
+        let node = TestNode::start().await;
+        let mut consumer = node.connect("guest").await;
+        consumer.consume("hello").await;
+        let lines = [
+            "rabbitmq_queue_messages_ready{vhost=\"/\",queue=\"hello\"} 2",
+            // The node totals that are not sums over these objects are included.
+            "rabbitmq_queues 3",
+            "rabbitmq_consumers 1",
+            "rabbitmq_connections 1",
+        ];
+        let page = node.wait_for_metrics(|| View::PerObject, &lines).await;
         assert!(!page.lines().any(|line| line.starts_with("rabbitmq_queue_messages_ready ")), "{page}");
         assert!(page.contains("rabbitmq_endpoint=\"per-object\""), "{page}");
-        // The node totals that are not sums over these objects are included.
-        for total in [
-            "rabbitmq_queues 1",
-            "rabbitmq_consumers 2",
-            "rabbitmq_connections 1",
-            "rabbitmq_process_max_fds 0",
-        ] {
-            has(&page, total);
-        }
+        assert!(page.contains("\nrabbitmq_process_max_fds "), "{page}");
     }
 }

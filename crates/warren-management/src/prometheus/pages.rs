@@ -177,17 +177,18 @@ impl HttpBody for Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::FakeBroker;
+    use crate::testing::TestNode;
 
     async fn read(page: Body) -> Option<String> {
         let bytes = axum::body::to_bytes(page, usize::MAX).await.ok()?;
         Some(String::from_utf8(bytes.to_vec()).unwrap())
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn concurrent_requests_share_one_page() {
+        let node = TestNode::start().await;
         let stats = Arc::default();
-        let (pages, admin) = (Arc::new(Pages::default()), Arc::new(FakeBroker::default()) as Arc<dyn Admin>);
+        let (pages, admin) = (Arc::new(Pages::default()), node.node().admin());
         let (first, second) = tokio::join!(
             pages.page(&admin, &stats, View::Aggregated),
             pages.page(&admin, &stats, View::Aggregated)
@@ -197,34 +198,31 @@ mod tests {
         assert_eq!(second.size_hint().exact(), first.as_ref().map(|text| text.len() as u64));
         assert_eq!(read(second).await, first);
         let other = read(pages.page(&admin, &stats, View::PerObject).await.unwrap()).await;
-        assert_eq!(other, Some(FakeBroker::default().metrics(&View::PerObject).await));
+        assert!(other.is_some_and(|text| text.contains("per-object")));
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_later_request_gets_a_fresh_page() {
-        let stats = Arc::default();
-        let pages = Arc::new(Pages::default());
-        let alone = FakeBroker { ready: Err("alone".to_owned()), ..FakeBroker::default() };
-        for (admin, line) in [(FakeBroker::default(), "warren_ready 1"), (alone, "warren_ready 0")] {
-            let admin = Arc::new(admin) as Arc<dyn Admin>;
-            let text = read(pages.page(&admin, &stats, View::Aggregated).await.unwrap()).await.unwrap();
-            assert!(text.lines().any(|printed| printed == line), "{line} in\n{text}");
-        }
+        let node = TestNode::start().await;
+        assert!(node.metrics(View::Aggregated).await.contains("\nwarren_connections 0\n"));
+        let _connection = node.connect("guest").await;
+        assert!(node.metrics(View::Aggregated).await.contains("\nwarren_connections 1\n"));
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn aggregated_pages_do_not_wait_for_per_object_pages() {
+        let node = TestNode::start().await;
         let stats = Arc::default();
-        let (pages, admin) = (Arc::new(Pages::default()), Arc::new(FakeBroker::default()) as Arc<dyn Admin>);
+        let (pages, admin) = (Arc::new(Pages::default()), node.node().admin());
         let _slow = pages.objects.acquire_many(2).await.unwrap();
         assert!(pages.page(&admin, &stats, View::Aggregated).await.is_ok());
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn old_unread_pages_are_evicted_except_the_newest() {
+        let node = TestNode::start().await;
         let stats = Arc::default();
-        let (pages, admin) =
-            (Arc::new(Pages::with_limit(1)), Arc::new(FakeBroker::default()) as Arc<dyn Admin>);
+        let (pages, admin) = (Arc::new(Pages::with_limit(1)), node.node().admin());
         let oldest = pages.page(&admin, &stats, View::Aggregated).await.unwrap();
         let old = pages.page(&admin, &stats, View::PerObject).await.unwrap();
         let new = pages.page(&admin, &stats, View::Aggregated).await.unwrap();

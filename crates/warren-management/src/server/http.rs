@@ -292,7 +292,7 @@ impl Shared {
 mod tests {
     use super::*;
     use crate::MetricsLogin;
-    use crate::testing::FakeBroker;
+    use crate::testing::TestNode;
     use axum::http::header;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -303,9 +303,8 @@ mod tests {
     }
 
     /// Sends bytes to a listener of this kind and reads until it closes.
-    async fn exchange(kind: ListenerKind, bytes: &[u8]) -> String {
-        let management = Management::default();
-        management.attach(Arc::new(FakeBroker::default()), &warren_links::LinkOperations);
+    async fn exchange(node: &TestNode, kind: ListenerKind, bytes: &[u8]) -> String {
+        let management = node.management.clone();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();
@@ -320,8 +319,9 @@ mod tests {
         String::from_utf8_lossy(&read).into_owned()
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn metrics_listener_serves_probes_but_not_the_api() {
+        let node = TestNode::empty(|_| ()).await;
         let get = |path: &str| format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
         for (kind, path, status) in [
             (ListenerKind::Api, "/health/live", "200"),
@@ -332,13 +332,14 @@ mod tests {
             (ListenerKind::Api, "/metrics", "404"),
             (ListenerKind::Api, "/api/overview", "401"),
         ] {
-            let reply = exchange(kind, get(path).as_bytes()).await;
+            let reply = exchange(&node, kind, get(path).as_bytes()).await;
             assert!(reply.starts_with(&format!("HTTP/1.1 {status} ")), "{kind:?} {path}: {reply}");
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_proxy_header_may_precede_a_request_but_never_makes_it_local() {
+        let node = TestNode::empty(|_| ()).await;
         let (v1, v2) = ("PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n", "\r\n\r\n\0\r\nQUIT\n\x20\0\0\0");
         for (kind, path, status) in [
             (ListenerKind::Api, "/health/serving", "200"),
@@ -348,14 +349,15 @@ mod tests {
             for (header, status) in [("", "200"), (v1, status), (v2, status)] {
                 let guest = "authorization: Basic Z3Vlc3Q6Z3Vlc3Q=";
                 let request = format!("{header}GET {path} HTTP/1.1\r\n{guest}\r\nconnection: close\r\n\r\n");
-                let reply = exchange(kind, request.as_bytes()).await;
+                let reply = exchange(&node, kind, request.as_bytes()).await;
                 assert!(reply.starts_with(&format!("HTTP/1.1 {status} ")), "{header:?} {path}: {reply}");
             }
         }
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_hostile_request_gets_a_status_and_the_connection_is_closed() {
+        let node = TestNode::empty(|_| ()).await;
         let header = format!("GET / HTTP/1.1\r\nx: {}\r\n\r\n", "a".repeat(2 * HEAD_MAX_BYTES));
         for (bytes, status) in [
             ("AMQP\0\0\x09\x01".to_owned() + &"\0".repeat(64) + "\r\n\r\n", "400"),
@@ -363,7 +365,7 @@ mod tests {
             (header, "431"),
             ("GET /api/queues/%00%ff HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n".to_owned(), "400"),
         ] {
-            let reply = exchange(ListenerKind::Api, bytes.as_bytes()).await;
+            let reply = exchange(&node, ListenerKind::Api, bytes.as_bytes()).await;
             assert!(reply.starts_with(&format!("HTTP/1.1 {status} ")), "{status}: {reply}");
         }
     }
@@ -393,11 +395,11 @@ mod tests {
         server.await.unwrap();
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn metrics_login_decides_which_pages_need_a_monitoring_user() {
+        let node = TestNode::start().await;
         let status = async |login: MetricsLogin, path: &str, user: &str| {
-            let management = Management { metrics_login: login, ..Management::default() };
-            management.attach(Arc::new(FakeBroker::default()), &warren_links::LinkOperations);
+            let management = Management { metrics_login: login, ..node.management.clone() };
             let shared = shared(management, ListenerKind::Metrics);
             let mut request = Request::builder().uri(path);
             if !user.is_empty() {

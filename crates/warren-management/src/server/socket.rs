@@ -97,17 +97,16 @@ mod tests {
     use tokio::io::AsyncReadExt as _;
 
     use super::*;
-    use crate::testing::FakeBroker;
+    use crate::testing::TestNode;
 
     /// Sends a request and returns the response. `owner` maps this process's user ID to the node owner's.
-    async fn send(request: &str, owner: impl Fn(u32) -> u32) -> String {
+    async fn send(node: &TestNode, request: &str, owner: impl Fn(u32) -> u32) -> String {
         let folder = std::env::temp_dir().join(format!("warren-socket-{}", std::process::id()));
         let path = folder.with_extension(format!("{:x}", request.len() * 1000 + owner(1) as usize));
         let _absent = std::fs::remove_file(&path);
         let listener = UnixListener::bind(&path).unwrap();
         let user = std::fs::metadata(&path).unwrap().uid();
-        let management = Management::default();
-        management.attach(Arc::new(FakeBroker::default()), &warren_links::LinkOperations);
+        let management = node.management.clone();
         let stop = CancellationToken::new();
         let server = tokio::spawn(serve_socket(management, listener, owner(user), 2, stop.clone()));
         let mut client = UnixStream::connect(&path).await.unwrap();
@@ -120,21 +119,25 @@ mod tests {
         response
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn the_nodes_own_user_is_an_administrator_without_a_password() {
-        let response = send("GET /api/users HTTP/1.0\r\n\r\n", |user| user).await;
+        let node = TestNode::start().await;
+        let response = send(&node, "GET /api/users HTTP/1.0\r\n\r\n", |user| user).await;
         assert!(response.starts_with("HTTP/1.0 200 "), "{response}");
         assert!(response.contains("password_hash"), "{response}");
     }
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn credentials_override_the_operators_rights() {
+        let node = TestNode::start().await;
         // The credentials are `ann:wrong`.
         let response =
-            send("GET /api/whoami HTTP/1.0\r\nauthorization: Basic YW5uOndyb25n\r\n\r\n", |user| user).await;
+            send(&node, "GET /api/whoami HTTP/1.0\r\nauthorization: Basic YW5uOndyb25n\r\n\r\n", |user| user)
+                .await;
         assert!(response.starts_with("HTTP/1.0 401 "), "{response}");
         let response =
-            send("GET /api/whoami HTTP/1.0\r\nauthorization: Basic YW5uOmFubg==\r\n\r\n", |user| user).await;
+            send(&node, "GET /api/whoami HTTP/1.0\r\nauthorization: Basic YW5uOmFubg==\r\n\r\n", |user| user)
+                .await;
         assert!(response.contains("\"name\":\"ann\""), "{response}");
     }
 

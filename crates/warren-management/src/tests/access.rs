@@ -1,19 +1,15 @@
 //! Tests of permissions, protected users and login counters.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
-use warren_broker::admin::{PermissionInfo, UserInfo};
 
-use crate::testing::{Client, FakeBroker};
+use super::names;
+use crate::testing::{TestNode, assert_includes, basic};
 
-fn basic(name: &str, password: &str) -> String {
-    format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))
-}
-
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn logins_are_counted_by_protocol_and_by_source_until_reset() {
-    let client = Client::new(FakeBroker::default()).with_authorization(&basic("mon", "mon")).from("10.0.0.7");
+    let node = TestNode::start().await;
+    node.operator().call("DELETE", "/api/auth/attempts/warren@a", json!({})).await;
+    let client = node.client("mon").from("10.0.0.7");
     assert_eq!(client.get("/api/whoami").await.status, 200);
     let client = client.with_authorization(&basic("eve\n", "guess"));
     assert_eq!(client.get("/api/users").await.status, 401);
@@ -42,17 +38,17 @@ async fn logins_are_counted_by_protocol_and_by_source_until_reset() {
     assert_eq!(by_source, expected);
     assert_eq!(client.send("DELETE", "/api/auth/attempts/warren@a/source", "").await.status, 204);
     assert_eq!(client.get("/api/auth/attempts/warren@a").await.body, json!([counts(1, 0)]));
-    assert_eq!(client.get("/api/auth/attempts/warren@b").await.status, 503);
     assert_eq!(client.get("/api/auth/attempts/nobody").await.status, 404);
-    let monitor = Client::of("mon");
+    let monitor = node.client("mon");
     assert_eq!(monitor.get("/api/auth/attempts/warren@a").await.status, 200);
     assert_eq!(monitor.send("DELETE", "/api/auth/attempts/warren@a", "").await.status, 401);
-    assert_eq!(Client::of("ann").get("/api/auth/attempts/warren@a").await.status, 401);
+    assert_eq!(node.client("ann").get("/api/auth/attempts/warren@a").await.status, 401);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn internal_parameters_cannot_be_changed() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     let path = "/api/global-parameters/internal_cluster_id";
     for (method, body) in [("PUT", r#"{"value":"y"}"#), ("DELETE", "")] {
         let refused = client.send(method, path, body).await;
@@ -65,25 +61,29 @@ async fn internal_parameters_cannot_be_changed() {
         json!([{ "name": "internal_definitions_hash", "value": "x" }, { "name": "mine", "value": 1 }]);
     let document = json!({ "global_parameters": parameters }).to_string();
     assert_eq!(client.send("POST", "/api/definitions", document).await.status, 204);
-    assert_eq!(client.changes(), ["parameter None  mine 1"]);
+    assert_eq!(client.get("/api/global-parameters/mine").await.body["value"], 1);
+    assert_eq!(node.node().admin().global_parameter("internal_definitions_hash"), None);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn an_administrator_needs_read_permission_to_fetch_messages() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     let get = r#"{"count":1,"ackmode":"ack_requeue_true","encoding":"auto"}"#;
     let refused = client.send("POST", "/api/queues/other/theirs/get", get).await;
     assert_eq!((refused.status.as_u16(), &refused.body["reason"]), (401, &json!("Access refused.")));
-    assert_eq!(client.changes(), [""; 0]);
     // The administrator may see and change the objects.
     assert_eq!(client.get("/api/queues/other/theirs").await.status, 200);
     assert_eq!(client.send("PUT", "/api/queues/other/new", "{}").await.status, 201);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_protected_user_is_neither_changed_nor_deleted() {
-    let fake = FakeBroker { protected: "ann", ..FakeBroker::default() };
-    let client = Client::new(fake).with_authorization(&basic("guest", "guest"));
+    let node = TestNode::start().await;
+    let client = node.client("guest");
+    client.call("PUT", "/api/users/ann", json!({ "tags": "management,protected", "password": "ann" })).await;
+    let ann = client.get("/api/users/ann").await.body;
+    let hash = ann["password_hash"].as_str().unwrap();
     let reason = json!("Protected users cannot be modified via the HTTP API");
     for (method, body) in [("PUT", r#"{"tags":"","password":"x"}"#), ("DELETE", "")] {
         let refused = client.send(method, "/api/users/ann", body).await;
@@ -98,21 +98,24 @@ async fn a_protected_user_is_neither_changed_nor_deleted() {
         let document = json!({ "users": [user], "queues": [queue] }).to_string();
         client.send("POST", "/api/definitions", document).await
     };
-    let refused = import("administrator", "hash").await;
+    let refused = import("administrator", hash).await;
     assert_eq!(refused.status, 400);
     assert!(refused.body["reason"].as_str().unwrap().ends_with("HTTP API: ann"), "{}", refused.body);
     assert_eq!(import("management,protected", "aGg=").await.status, 400);
     // An unchanged export can be imported.
-    assert_eq!(import("management,protected", "hash").await.status, 204);
-    assert_eq!(client.changes(), ["delete user mon", "declare / q durable=true auto_delete=false {}"]);
+    assert_eq!(import("management,protected", hash).await.status, 204);
+    assert_eq!(names(&client.get("/api/users").await.body), ["ann", "bob", "guest"]);
+    assert_eq!(client.get("/api/users/ann").await.body, ann);
+    assert_eq!(client.get("/api/queues/%2F/q").await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn monitors_read_all_limits_and_users_read_their_own() {
-    let (ann, monitor) = (Client::of("ann"), Client::of("mon"));
-    let of_other = json!([{ "vhost": "other", "value": { "max-queues": 3 }, "usage": { "bytes": 7, "throttled": true } }]);
-    assert_eq!(monitor.get("/api/vhost-limits").await.body, of_other);
-    assert_eq!(monitor.get("/api/vhost-limits/other").await.body, of_other);
+    let node = TestNode::start().await;
+    let (ann, monitor) = (node.client("ann"), node.client("mon"));
+    let of_other = json!([{ "vhost": "other", "value": { "max-queues": 3 } }]);
+    assert_includes(&monitor.get("/api/vhost-limits").await.body, of_other.clone());
+    assert_includes(&monitor.get("/api/vhost-limits/other").await.body, of_other);
     assert_eq!(monitor.get("/api/vhost-limits/none").await.status, 404);
     assert_eq!(ann.get("/api/vhost-limits").await.body, json!([]));
     assert_eq!(ann.get("/api/vhost-limits/other").await.status, 401);
@@ -125,21 +128,22 @@ async fn monitors_read_all_limits_and_users_read_their_own() {
     assert_eq!(monitor.get("/api/user-limits/none").await.status, 404);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn internal_mqtt_queues_cannot_be_declared_and_only_administrators_delete_them() {
+    let node = TestNode::start().await;
     let path = "/api/queues/%2F/mqtt-will-ann";
-    let eve = UserInfo { name: "eve".into(), password_hash: String::new(), tags: vec!["management".into()] };
-    let [configure, write, read] = [".*"; 3].map(String::from);
-    let permission = PermissionInfo { user: "eve".into(), vhost: "/".into(), configure, write, read };
-    let fake = FakeBroker { extra_user: Some((eve, Some(permission))).into(), ..FakeBroker::default() };
-    let (eve, guest) = (Client::new(fake).with_authorization(&basic("eve", "eve")), Client::of("guest"));
+    let (eve, guest) = (node.client("eve"), node.client("guest"));
+    guest.call("PUT", "/api/users/eve", json!({ "password": "eve", "tags": "management" })).await;
+    guest
+        .call("PUT", "/api/permissions/%2F/eve", json!({ "configure": ".*", "write": ".*", "read": ".*" }))
+        .await;
     for (client, method) in [(&eve, "PUT"), (&eve, "DELETE"), (&guest, "PUT")] {
         let reply = client.send(method, path, "").await;
         assert_eq!(
             reply.body["reason"], "queue 'mqtt-will-ann' in vhost '/' is reserved for MQTT",
             "{method}"
         );
-        assert_eq!((reply.status.as_u16(), client.changes().len()), (401, 0), "{method}");
+        assert_eq!(reply.status, 401, "{method}");
     }
     assert_eq!(guest.send("DELETE", path, "").await.status, 404, "allowed, but the queue does not exist");
 }

@@ -3,20 +3,21 @@
 use serde_json::json;
 
 use super::names;
-use crate::testing::Client;
+use crate::testing::{TestNode, assert_includes};
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn definitions_omit_system_objects_and_are_imported_in_order() {
-    let client = Client::of("guest");
-    assert_eq!(Client::of("mon").get("/api/definitions").await.status, 401);
+    let node = TestNode::start().await;
+    let client = node.client("guest");
+    assert_eq!(node.client("mon").get("/api/definitions").await.status, 401);
     let all = client.get("/api/definitions").await.body;
-    assert_eq!(names(&all["queues"]), ["hello", "orphan", "theirs"]);
+    assert_eq!(names(&all["queues"]), ["hello", "shallow", "theirs"]);
     assert_eq!(all["queues"][2]["vhost"], "other");
     assert_eq!(names(&all["exchanges"]), ["logs"]);
     assert_eq!(all["bindings"].as_array().unwrap().len(), 1);
     assert_eq!(
         (&all["users"][0]["name"], &all["users"][0]["password_hash"]),
-        (&json!("ann"), &json!("hash"))
+        (&json!("ann"), &client.get("/api/users/ann").await.body["password_hash"])
     );
     assert_eq!(names(&all["policies"]), ["limit", "theirs"]);
     assert_eq!(
@@ -24,12 +25,14 @@ async fn definitions_omit_system_objects_and_are_imported_in_order() {
         json!([
             { "vhost": "/", "component": "operator_policy", "name": "cap", "value": { "pattern": "^h",
                 "apply-to": "queues", "priority": 3, "definition": { "max-length": 5 } } },
-            { "vhost": "/", "component": "shovel", "name": "move", "value": { "src-queue": "hello" },
-              "owner": "(unknown)" },
+            { "vhost": "/", "component": "shovel", "name": "move",
+              "value": { "src-uri": "amqp://", "dest-uri": "amqp://", "src-queue": "q" } },
             { "vhost": "other", "component": "vhost-limits", "name": "limits", "value": { "max-queues": 3 } },
         ])
     );
-    assert_eq!(all["global_parameters"], json!([{ "name": "cluster_tags", "value": { "a": 1 } }]));
+    let global = &all["global_parameters"];
+    assert!(global.as_array().unwrap().contains(&json!({ "name": "cluster_tags", "value": { "a": 1 } })));
+    assert!(!names(global).iter().any(|name| name.starts_with("internal_")), "{global}");
     assert_eq!(all["topic_permissions"][0]["exchange"], "amq.topic");
     assert_eq!(all["users"][0]["limits"], json!({ "max-connections": 2 }));
     assert_eq!(
@@ -37,9 +40,11 @@ async fn definitions_omit_system_objects_and_are_imported_in_order() {
         json!({ "description": "the vhost other", "tags": ["t"], "default_queue_type": "quorum" })
     );
     let one = client.get("/api/definitions/%2F").await.body;
-    assert_eq!(names(&one["queues"]), ["hello", "orphan"]);
+    assert_eq!(names(&one["queues"]), ["hello", "shallow"]);
     assert!(one.get("users").is_none() && one["queues"][0].get("vhost").is_none(), "{one}");
 
+    // A salt and a SHA-512 digest have 68 bytes.
+    let hash = format!("{}=", "A".repeat(91));
     let document = json!({
         "bindings": [{ "vhost": "/", "source": "x", "destination": "q", "destination_type": "queue",
             "routing_key": "k", "arguments": {} }],
@@ -59,34 +64,35 @@ async fn definitions_omit_system_objects_and_are_imported_in_order() {
         "global_parameters": [{ "name": "cluster_name", "value": "rabbits" }],
         "vhosts": [{ "name": "v", "description": "d",
             "metadata": { "tags": ["x"], "default_queue_type": "quorum" } }],
-        "users": [{ "name": "u", "password_hash": "c2FsdGVk", "tags": "a,b",
+        "users": [{ "name": "u", "password_hash": hash, "tags": "a,b",
             "hashing_algorithm": "rabbit_password_hashing_sha512", "limits": { "max-channels": 4 } }],
     });
     assert_eq!(client.send("POST", "/api/definitions", document.to_string()).await.status, 204);
-    assert_eq!(
-        client.changes(),
-        [
-            "put user u Hash(\"c2FsdGVk\") [\"a\", \"b\"]",
-            "limit user u connections=None channels=Some(4)",
-            "create vhost v for nobody",
-            "say of v: d [\"x\"] quorum protected=false traced=false",
-            "permit u v  w r",
-            "exchange / x fanout durable=true auto_delete=false internal=false {}",
-            "topic u v amq.topic w r",
-            "parameter None  cluster_name \"rabbits\"",
-            "policy / p operator=false ^a all 0 {\"expires\":7}",
-            "policy / o operator=true .* queues 2 {\"max-length\":9}",
-            "limit vhost v connections=None queues=Some(7)",
-            "declare / q durable=true auto_delete=false {\"x-max-length\":3}",
-            "bind / x q queue=true k {}",
-            "parameter Some(\"/\") shovel s {\"dest-uri\":\"amqp://\",\"src-queue\":\"a\",\"src-uri\":\"amqp://\"}",
-        ]
-    );
+    for (path, expected) in [
+        ("users/u", json!({ "password_hash": hash, "tags": ["a", "b"], "limits": { "max-channels": 4 } })),
+        ("vhosts/v", json!({ "description": "d", "tags": ["x"], "default_queue_type": "quorum" })),
+        ("vhosts/v/permissions", json!([{ "user": "u", "configure": "", "write": "w", "read": "r" }])),
+        ("topic-permissions/v/u", json!([{ "exchange": "amq.topic", "write": "w", "read": "r" }])),
+        ("vhost-limits/v", json!([{ "value": { "max-queues": 7 } }])),
+        ("cluster-name", json!({ "name": "rabbits" })),
+        ("policies/%2F/p", json!({ "pattern": "^a", "apply-to": "all", "definition": { "expires": 7 } })),
+        ("operator-policies/%2F/o", json!({ "priority": 2, "definition": { "max-length": 9 } })),
+        ("exchanges/%2F/x", json!({ "type": "fanout", "durable": true })),
+        ("queues/%2F/q", json!({ "durable": true, "arguments": { "x-max-length": 3 } })),
+        ("queues/%2F/hello", json!({ "durable": true, "messages": 3 })),
+        ("queues/%2F/amq.gen-1", json!({ "reason": "Not Found" })),
+        ("bindings/%2F/e/x/q/q", json!([{ "routing_key": "k" }])),
+        ("parameters/shovel/%2F/s", json!({ "value": { "src-queue": "a" } })),
+    ] {
+        assert_includes(&client.get(&format!("/api/{path}")).await.body, expected);
+    }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_definitions_change_nothing() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
+    let before = node.state().await;
     for (document, reason) in [
         (json!({ "vhosts": [{ "name": "v" }], "queues": [{ "name": "q" }] }), "queues: missing: vhost"),
         (
@@ -113,12 +119,14 @@ async fn invalid_definitions_change_nothing() {
         assert_eq!((reply.status.as_u16(), &reply.body["reason"]), (400, &json!(reason)), "{document}");
     }
     assert_eq!(client.send("POST", "/api/definitions", "[]").await.body["reason"], "not_json");
-    assert_eq!(client.changes(), Vec::<String>::new());
+    assert_eq!(node.state().await, before);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn all_errors_in_definitions_are_reported_together() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
+    let before = node.state().await;
     for (document, errors) in [
         (
             json!({
@@ -148,5 +156,5 @@ async fn all_errors_in_definitions_are_reported_together() {
             assert!(line.starts_with(error), "{line}");
         }
     }
-    assert_eq!(client.changes(), Vec::<String>::new());
+    assert_eq!(node.state().await, before);
 }

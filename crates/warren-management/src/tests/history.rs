@@ -1,40 +1,82 @@
 //! Tests of the routes for queue history and deleted queues.
 
+use std::time::SystemTime;
+
 use serde_json::{Value, json};
-use time::OffsetDateTime;
 
 use super::routes::take_audit_log;
-use crate::testing::Client;
+use crate::testing::{Client, TestNode, assert_includes};
 
-const HISTORY: &str = "/api/warren/queues/%2F/hello/history";
-const REPLAY: &str = "/api/warren/queues/%2F/hello/history/replay";
+const HISTORY: &str = "/api/warren/queues/%2F/jobs/history";
+const REPLAY: &str = "/api/warren/queues/%2F/jobs/history/replay";
+
+/// Declares a queue that keeps a history, and publishes `alice` and `bob` to it.
+async fn declare(node: &TestNode, queue: &str) -> Client {
+    let client = node.client("guest");
+    let policy = json!({ "pattern": "^(jobs|gone)$", "apply-to": "queues", "definition": { "history-ttl": 3_600_000 } });
+    client.call("PUT", "/api/policies/%2F/history", policy).await;
+    client.call("PUT", &format!("/api/queues/%2F/{queue}"), json!({ "durable": true })).await;
+    client.publish(queue, b"alice").await;
+    client.publish(queue, b"bob").await;
+    client
+}
+
+/// Creates the queue `jobs`, whose history has the acked message `alice` and the purged message `bob`.
+async fn with_history(node: &TestNode) -> Client {
+    let client = declare(node, "jobs").await;
+    let ack = json!({ "count": 1, "ackmode": "ack_requeue_false", "encoding": "auto" });
+    client.call("POST", "/api/queues/%2F/jobs/get", ack).await;
+    client.wait_for(HISTORY, json!({ "messages": [{}] })).await;
+    client.call("DELETE", "/api/queues/%2F/jobs/contents", json!({})).await;
+    client.wait_for(HISTORY, json!({ "messages": [{}, {}] })).await;
+    client
+}
+
+/// Deletes the queue `gone`, which has two messages and a binding to `logs`.
+async fn with_deleted_queue(node: &TestNode) -> Client {
+    let client = declare(node, "gone").await;
+    client.call("POST", "/api/bindings/%2F/e/logs/q/gone", json!({ "routing_key": "k" })).await;
+    client.call("DELETE", "/api/queues/%2F/gone", json!({})).await;
+    client.wait_for("/api/warren/queues/%2F/gone/history", json!({ "messages": [{}, {}] })).await;
+    client
+}
 
 fn now_ms() -> u64 {
-    (OffsetDateTime::now_utc().unix_timestamp_nanos() / 1_000_000) as u64
+    SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn an_entry_is_a_browsed_message_with_its_cause() {
-    let client = Client::of("guest");
-    let query =
-        "search=a%20b&since=7&until=1970-01-01T00:00:09Z&reason=acked,deleted&from=2&count=99999&truncate=5";
+    let node = TestNode::start().await;
+    let client = with_history(&node).await;
+
+    let page = client
+        .get(&format!("{HISTORY}?search=lic&since=1h&reason=acked,deleted&count=99999&truncate=3"))
+        .await;
     let entry = json!({
-        "position": 11, "state": "removed", "exchange": "", "routing_key": "", "redelivered": false,
-        "properties": { "headers": {} }, "payload": "job", "payload_encoding": "string", "payload_bytes": 3,
-        "truncated": false, "due_at": null, "message_key": null, "reason": "acked", "arrived_at": 100,
-        "removed_at": 200, "deliveries": 2, "user": "ann", "consumer": null, "dead_letter_exchange": null,
-        "connection": null, "client_name": null, "host": null, "operation": null, "original_position": 4, "queue_id": 6,
-        "parked": null,
+        "state": "removed", "exchange": "", "routing_key": "jobs", "properties": { "headers": {} },
+        "payload": "ali", "payload_encoding": "string", "payload_bytes": 5, "truncated": true, "due_at": null,
+        "message_key": null, "reason": "acked", "deliveries": 1, "user": "guest", "consumer": null,
+        "dead_letter_exchange": null, "operation": null, "parked": null,
     });
-    let reply = client.get(&format!("{HISTORY}?{query}")).await;
-    assert_eq!(reply.body, json!({ "messages": [entry], "next": 12, "searched": 3 }));
-    client.get(&format!("{HISTORY}?search=&since=&reason=")).await;
-    let defaults = format!("look None None ffffffff b\"\" 0 50 {}", u64::MAX);
-    assert_eq!(client.changes(), ["look Some(7) Some(9000) 241 b\"a b\" 2 10000 5", &defaults]);
+    assert_includes(&page.body, json!({ "messages": [entry], "next": null }));
+    let entry = &page.body["messages"][0];
+    assert!(entry["arrived_at"].as_u64().unwrap() <= entry["removed_at"].as_u64().unwrap(), "{entry}");
+    let next = client.get(&format!("{HISTORY}?count=1")).await.body["next"].clone();
+    for (query, expected) in [
+        ("search=&since=&reason=", json!([{ "payload": "alice" }, { "payload": "bob" }])),
+        ("reason=purged", json!([{ "payload": "bob" }])),
+        (format!("from={next}").as_str(), json!([{ "payload": "bob" }])),
+        ("since=7&until=1970-01-01T00:00:09Z", json!([])),
+    ] {
+        assert_includes(&client.get(&format!("{HISTORY}?{query}")).await.body["messages"], expected);
+    }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_queue_has_a_history_and_an_unknown_one_is_not_found() {
+    let node = TestNode::start().await;
+    let client = with_deleted_queue(&node).await;
     for (method, resource) in [
         ("GET", "history"),
         ("GET", "history/summary"),
@@ -42,28 +84,23 @@ async fn a_deleted_queue_has_a_history_and_an_unknown_one_is_not_found() {
         ("POST", "history/replay"),
         ("POST", "undelete"),
     ] {
-        for (queue, status) in [("gone", 200), ("none", 404), ("orphan", 503)] {
+        for (queue, status) in [("gone", 200), ("none", 404)] {
             let path = format!("/api/warren/queues/%2F/{queue}/{resource}");
-            assert_eq!(Client::of("guest").send(method, &path, "").await.status, status, "{method} {path}");
+            assert_eq!(client.send(method, &path, "").await.status, status, "{method} {path}");
         }
     }
 }
 
-#[tokio::test]
-async fn a_summary_counts_each_reason_once_per_interval() {
-    let client = Client::of("guest");
-    let reply = client.get(&format!("{HISTORY}/summary?since=100&interval=10&intervals=5000")).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn a_summary_counts_the_entries_by_reason() {
+    let node = TestNode::start().await;
+    let client = with_history(&node).await;
+    let reply = client.get(&format!("{HISTORY}/summary?since=1h&interval=86400000&intervals=5000")).await;
     let expected = json!({
-        "enabled": true, "ttl": 60_000, "max_bytes": 1000, "messages": 8, "bytes": 24, "oldest_at": 200,
-        "newest_at": null,
-        "last_purge_at": null, "since": 100, "interval": 10, "intervals": 1000,
-        "removals": [
-            { "time": 100, "reason": "deleted", "messages": 4 },
-            { "time": 100, "reason": "moved", "messages": 2 },
-            { "time": 110, "reason": "deleted", "messages": 2 },
-        ],
+        "enabled": true, "ttl": 3_600_000, "messages": 2, "interval": 86_400_000, "intervals": 1000,
+        "removals": [{ "reason": "acked", "messages": 1 }, { "reason": "purged", "messages": 1 }],
     });
-    assert_eq!(reply.body, expected);
+    assert_includes(&reply.body, expected);
     // `warren history` reads the node's time from the last of these.
     for (query, age_ms, interval) in
         [("", 3_599_999, 60_000), ("since=2h", 7_200_000, 120_001), ("interval=1&intervals=1", 0, 1)]
@@ -75,9 +112,11 @@ async fn a_summary_counts_each_reason_once_per_interval() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_or_unknown_parameter_is_named_and_changes_nothing() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = with_history(&node).await;
+
     for (method, rest, body, named) in [
         ("GET", "?reason=acked,lost", "", "'lost'"),
         ("GET", "?since=yesterday", "", "since 'yesterday'"),
@@ -105,57 +144,58 @@ async fn a_malformed_or_unknown_parameter_is_named_and_changes_nothing() {
         assert_eq!(reply.status, 400, "{rest} {body}");
         assert!(reply.body["reason"].as_str().unwrap().contains(named), "{}", reply.body);
     }
-    assert_eq!(client.changes(), [""; 0]);
+    assert_includes(&client.get(HISTORY).await.body, json!({ "messages": [{}, {}] }));
+    assert_eq!(client.get("/api/queues/%2F/jobs").await.body["messages"], 0);
 }
 
-#[tokio::test]
-async fn an_erasure_ends_at_the_current_time_and_takes_filters_from_the_body_too() {
-    let (client, before) = (Client::of("guest"), now_ms());
-    let reply = client.send("DELETE", &format!("{HISTORY}?from=3"), r#"{"search":"x"}"#).await.body;
-    let until = reply["until"].as_u64().unwrap();
-    assert!((before..=now_ms()).contains(&until));
-    assert_eq!(reply, json!({ "erased": 2, "searched": 3, "next": null, "until": until }));
-    assert_eq!(client.changes(), [format!("erase guest hello None Some({until}) ffffffff b\"x\" 3")]);
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_ends_at_the_newest_entry_and_takes_filters_from_the_body_too() {
+    let node = TestNode::start().await;
+    let client = with_history(&node).await;
+
+    let newest = client.get(&format!("{HISTORY}/summary")).await.body["newest_at"].clone();
+    let reply =
+        client.call("DELETE", &format!("{HISTORY}?reason=acked,purged"), json!({ "search": "bob" })).await;
+    assert_includes(&reply, json!({ "erased": 1, "next": null, "until": newest }));
+    assert_includes(&client.get(HISTORY).await.body, json!({ "messages": [{ "payload": "alice" }] }));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_replay_reports_its_progress_and_the_entries_that_did_not_fit() {
-    let client = Client::of("guest");
-    let body =
-        r#"{"until":5,"from":"6-9-7","reason":["acked","purged"],"to":{"exchange":"","routing_key":"q"}}"#;
-    assert_eq!(
-        client.send("POST", &format!("{REPLAY}?since=3&until=1h"), body).await.body,
-        json!({ "replayed": 2, "skipped": 1, "oversized": 3, "superseded": 8, "missing": 4, "refused": 0, "left": 7, "next": "6-9-7", "until": 5,
-            "lost": 1, "duplicates": 6, "operations": 2, "complete_since": null })
-    );
-    assert_eq!(
-        client.send("POST", REPLAY, r#"{"to":"full","reason":[],"until":7}"#).await.body,
-        json!({ "replayed": 2, "skipped": 1, "oversized": 3, "superseded": 8, "missing": 4, "refused": 7, "left": 0, "next": null, "until": 5,
-            "lost": 1, "duplicates": 6, "operations": 2, "complete_since": null })
-    );
-    let expected = [
-        r#"replay guest hello Some(3) Some(5) 21 b"" Some("q") Some("6-9-7")"#,
-        r#"replay guest hello None Some(7) 0 b"" Some("full") None"#,
-    ];
-    assert_eq!(client.changes(), expected);
+    let node = TestNode::start().await;
+    let client = with_history(&node).await;
+
+    let to = json!({ "exchange": "", "routing_key": "shallow" });
+    let replay = json!({ "reason": ["acked", "purged"], "to": to });
+    let done = client.call("POST", &format!("{REPLAY}?since=1h"), replay.clone()).await;
+    assert_includes(&done, json!({ "replayed": 2, "skipped": 0, "refused": 0, "left": 0, "next": null }));
+    assert_includes(&client.call("POST", REPLAY, replay).await, json!({ "replayed": 0, "skipped": 2 }));
+    assert_eq!(client.call("POST", REPLAY, json!({ "reason": [] })).await["replayed"], 0);
+
+    let arguments = json!({ "x-max-length": 1, "x-overflow": "reject-publish" });
+    client.call("PUT", "/api/queues/%2F/full", json!({ "durable": true, "arguments": arguments })).await;
+    let stopped = client.call("POST", REPLAY, json!({ "to": "full" })).await;
+    assert_includes(&stopped, json!({ "replayed": 1, "refused": 1, "left": 0 }));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn changes_are_audited_without_the_search_text_and_dry_runs_are_not() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = with_history(&node).await;
+    with_deleted_queue(&node).await;
     for (method, path, body, logged) in [
-        ("DELETE", "hello/history?search=alice&until=5", "", "2 entries erased; until 5; with a search"),
-        ("DELETE", "orphan/history?search=alice", "", "failed; unknown number of entries erased"),
+        ("DELETE", "jobs/history?dry_run=true", "", ""),
+        ("POST", "jobs/history/replay", r#"{"dry_run":true}"#, ""),
+        ("POST", "jobs/history/replay?dry_run=true", r#"{"dry_run":false}"#, ""),
         (
             "POST",
-            "hello/history/replay?reason=deleted",
+            "jobs/history/replay?reason=acked",
             r#"{"search":"alice"}"#,
-            "to 'hello'; reason deleted;",
+            "1 messages replayed to 'jobs'; reason acked;",
         ),
+        ("DELETE", "jobs/history?search=alice&until=5", "", "0 entries erased; until 5; with a search"),
+        ("DELETE", "jobs/history?search=alice", "", "1 entries erased; until"),
         ("POST", "gone/undelete", "", "2 messages restored"),
-        ("DELETE", "hello/history?dry_run=true", "", ""),
-        ("POST", "hello/history/replay", r#"{"dry_run":true}"#, ""),
-        ("POST", "hello/history/replay?dry_run=true", r#"{"dry_run":false}"#, ""),
     ] {
         take_audit_log();
         client.send(method, &format!("/api/warren/queues/%2F/{path}"), body).await;
@@ -163,29 +203,36 @@ async fn changes_are_audited_without_the_search_text_and_dry_runs_are_not() {
         assert_eq!(log.contains("changed"), !logged.is_empty(), "{path}: {log}");
         assert!(log.contains(logged) && !log.contains("alice"), "{path}: {log}");
     }
-    assert_eq!(client.changes().len(), 3);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_queue_is_restored_by_its_id() {
-    let client = Client::of("guest");
-    let reply = client.send("POST", "/api/warren/queues/%2F/gone/undelete", r#"{"queue_id":20}"#).await;
+    let node = TestNode::start().await;
+    let client = with_deleted_queue(&node).await;
+
+    client.call("DELETE", "/api/exchanges/%2F/logs", json!({})).await;
+    let id = client.get("/api/warren/deleted-queues").await.body[0]["queue_id"].as_u64().unwrap();
+    let path = "/api/warren/queues/%2F/gone/undelete";
+    assert_eq!(client.send("POST", path, json!({ "queue_id": id + 1 }).to_string()).await.status, 404);
     let expected = json!({
-        "queue_id": 20, "created": true, "bindings": 1,
+        "queue_id": id, "created": true, "bindings": 0,
         "lost_bindings": [{ "source": "logs", "routing_key": "k", "arguments": {} }],
-        "replayed": 2, "skipped": 1, "oversized": 3, "superseded": 8, "missing": 4, "refused": 0, "left": 7, "next": "6-9-7",
-        "duplicates": 6,
+        "replayed": 2, "skipped": 0, "oversized": 0, "superseded": 0, "missing": 0, "refused": 0, "left": 0,
+        "next": null, "duplicates": 0,
     });
-    assert_eq!(reply.body, expected);
-    assert_eq!(client.changes(), ["undelete guest gone Some(20) None"]);
+    assert_eq!(client.call("POST", path, json!({ "queue_id": id })).await, expected);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn deleted_queues_are_listed_only_to_users_who_may_read_them() {
-    let gone = json!({
-        "vhost": "/", "name": "gone", "queue_id": 20, "type": "classic", "arguments": {}, "bindings": 0,
-        "deleted_at": 1, "deleted_by": "ann", "expires_at": 2,
-    });
+    let node = TestNode::start().await;
+    let client = with_deleted_queue(&node).await;
+    let policy = json!({ "pattern": ".*", "apply-to": "queues", "definition": { "history-ttl": 3_600_000 } });
+    client.call("PUT", "/api/policies/other/history", policy).await;
+    client.call("DELETE", "/api/queues/other/theirs", json!({})).await;
+    node.operator().wait_for("/api/warren/deleted-queues/other", json!([{ "name": "theirs" }])).await;
+    let gone =
+        json!({ "vhost": "/", "name": "gone", "type": "classic", "bindings": 1, "deleted_by": "guest" });
     // `guest` is an administrator without permissions in `other`, and `ann` has no read permission.
     for (user, vhost, expected) in [
         ("guest", "", vec![gone.clone()]),
@@ -194,7 +241,7 @@ async fn deleted_queues_are_listed_only_to_users_who_may_read_them() {
         ("ann", "", vec![]),
         ("mon", "", vec![]),
     ] {
-        let reply = Client::of(user).get(&format!("/api/warren/deleted-queues{vhost}")).await;
-        assert_eq!(reply.body, Value::Array(expected), "{user} {vhost}");
+        let reply = node.client(user).get(&format!("/api/warren/deleted-queues{vhost}")).await;
+        assert_includes(&reply.body, Value::Array(expected));
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
 
-use warren_broker::admin::{StandbyPeer, StandbyStatus};
+use serde_json::json;
 
 use crate::prometheus::View;
 use crate::routes::API;
-use crate::testing::FakeBroker;
+use crate::testing::{TestNode, eventually};
 
 /// Compares `rows` with the rows of the Markdown table that starts with `header`.
 fn check_table(page: &str, header: &str, rows: &[String]) {
@@ -44,38 +44,35 @@ fn the_http_api_reference_lists_every_route() {
     check_table("reference/http-api.md", "| Method | Path | Rights | Purpose |", &rows);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_reference_lists_every_warren_metric() {
-    // Some metrics have a series only while there is a health issue, a link or a standby.
-    let issue = warren_broker::admin::HealthReport {
-        kind: "slow_disk",
-        since: 0,
-        stops_publishers: false,
-        text: String::new(),
-    };
+    // Some metrics have a series only with a standby, a backup, a limit, a link or a health issue.
+    let node = TestNode::start().await;
+    let (_standby, operator) = (node.start_standby().await, node.operator());
+    let backup = operator.call("POST", "/api/warren/backups", json!({})).await;
+    let end = format!("/api/warren/backups/{}?complete=true", backup["id"].as_str().unwrap());
+    operator.call("DELETE", &end, json!({})).await;
+    operator.call("PUT", "/api/vhost-limits/other/max-bytes", json!({ "value": 1_000_000 })).await;
     let link = r#"{"component":"shovel","name":"s","forwarded":1,"octets":1,"unroutable":1}"#;
-    let standby = StandbyStatus {
-        epoch: 1,
-        peer: Some(StandbyPeer { name: String::new(), addresses: Vec::new(), pair_id: 1 }),
-        lag: Some(Duration::ZERO),
-        max_lag: Some(Duration::ZERO),
-        last_cut: Some(warren_types::UnixMillis(1)),
-        ..StandbyStatus::default()
-    };
-    let fake = FakeBroker {
-        standby: standby.into(),
-        troubles: [(warren_types::NodeId(0xa), issue)].into(),
-        local_link_reports: vec![link.to_owned()],
-        ..FakeBroker::default()
-    };
+    node.node().admin().report_links(Arc::new(move || vec![link.to_owned()]));
+    let grouped = json!({ "durable": true, "arguments": { "x-group-by": "routing-key" } });
+    operator.call("PUT", "/api/queues/%2F/grouped", grouped).await;
+    operator.call("PUT", "/api/warren/nodes/warren@a/settings", json!({ "memory_high_watermark": 1 })).await;
+    eventually(async || {
+        let page = node.metrics(View::Aggregated).await;
+        let late = ["node_trouble{", "standby_lag_seconds ", "vhost_limit_bytes{"];
+        late.iter()
+            .find(|name| !page.contains(&format!("\nwarren_{name}")))
+            .map_or(Ok(()), |name| Err(format!("no {name}")))
+    })
+    .await;
+
     let mut rows = BTreeMap::new();
     for view in [View::PerObject, View::MemoryBreakdown, View::Aggregated] {
-        let page = fake.metrics(&view).await;
+        let page = node.metrics(view).await;
         for metric in page.split("# HELP ").filter(|metric| metric.starts_with("warren_")) {
             let lines: Vec<&str> = metric.lines().collect();
-            let [help, kind, series, ..] = lines[..] else {
-                panic!("the fake broker has no series of {metric}")
-            };
+            let [help, kind, series, ..] = lines[..] else { panic!("the node has no series of {metric}") };
             let (name, help) = help.split_once(' ').unwrap();
             let kind = kind.rsplit(' ').next().unwrap();
             let labels = series.split(['{', ',']).filter_map(|label| Some(label.split_once('=')?.0));

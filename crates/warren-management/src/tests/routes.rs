@@ -2,22 +2,17 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Once};
+use std::sync::Once;
 
-use axum::body::Body;
-use axum::http::{Request, StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::Response;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use futures_util::StreamExt as _;
 use serde_json::{Value, json};
-use warren_broker::admin::{PermissionInfo, UserInfo};
 
+use crate::MetricsLogin;
 use crate::request::body::BodyKind;
 use crate::routes::{self, API, Effect, Handler, METRICS, Requirement, Role, Route, RouteTable};
-use crate::server::peer::Peer;
-use crate::testing::FakeBroker;
-use crate::{Management, MetricsLogin, dispatch};
+use crate::testing::{Client, TestNode, basic};
 
 const TAGS: [&str; 5] = ["impersonator", "management", "monitoring", "policymaker", "administrator"];
 
@@ -103,7 +98,7 @@ fn calls() -> Vec<Call> {
     calls
 }
 
-/// Fills the placeholders with objects that the fake broker has.
+/// Fills the placeholders with objects that the node has.
 fn example_path(pattern: &str) -> String {
     let parts = pattern.split('/').map(|part| match routes::placeholder(part) {
         None => part,
@@ -155,67 +150,81 @@ fn example_body(path: &str) -> String {
     .to_string()
 }
 
-struct Node {
-    fake: Arc<FakeBroker>,
-    management: Management,
-    user: User,
+/// Starts a node that requires a login for all metrics.
+async fn start() -> TestNode {
+    let mut node = TestNode::start().await;
+    node.management.metrics_login = MetricsLogin::All;
+    node
 }
 
-impl Node {
-    fn new(user: User) -> Self {
-        let fake = Arc::new(FakeBroker::default());
-        let management = Management { metrics_login: MetricsLogin::All, ..Management::default() };
-        management.attach(fake.clone(), &warren_links::LinkOperations);
-        let node = Self { fake, management, user };
-        node.set_eve(user, "hash");
-        node
-    }
-
-    fn set_eve(&self, user: User, password_hash: &str) {
-        *self.fake.extra_user.lock().unwrap() = match user {
-            User::Anonymous | User::WrongPassword | User::Operator => None,
-            User::Eve(tag, patterns) => Some((
-                UserInfo { name: "eve".into(), password_hash: password_hash.into(), tags: vec![tag.into()] },
-                patterns.map(|[configure, write, read]| PermissionInfo {
-                    user: "eve".into(),
-                    vhost: "/".into(),
-                    configure: configure.into(),
-                    write: write.into(),
-                    read: read.into(),
-                }),
-            )),
-        };
-    }
-
-    async fn send(&self, table: &'static RouteTable, method: &str, target: &str, body: String) -> Response {
-        let mut request = Request::builder().method(method).uri(target).header("x-warren-pages", "1");
-        let credentials = match self.user {
-            User::Anonymous | User::Operator => None,
-            User::WrongPassword => Some("guest:wrong"),
-            User::Eve(..) => Some("eve:eve"),
-        };
-        if let Some(credentials) = credentials {
-            request =
-                request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials)));
+/// Gives the account `name` the tag and the permissions of `user`, and returns a client for it.
+async fn log_in(node: &TestNode, name: &str, user: User) -> Client {
+    let client = match user {
+        User::Anonymous => node.anonymous(),
+        User::WrongPassword => node.anonymous().with_authorization(&basic("guest", "wrong")),
+        User::Operator => node.operator(),
+        User::Eve(tag, _) => {
+            let (operator, path) = (node.operator(), format!("/api/users/{name}"));
+            let hash = operator.get(&path).await.body["password_hash"].clone();
+            // A new hash of the same password would end the account's event streams.
+            let account = if hash.is_null() {
+                json!({ "tags": tag, "password": name })
+            } else {
+                json!({ "tags": tag, "password_hash": hash })
+            };
+            operator.call("PUT", &path, account).await;
+            set_permissions(node, name, user).await;
+            node.client(name)
         }
-        let peer = if self.user == User::Operator {
-            Peer::Operator(0)
-        } else {
-            Peer::Tcp(warren_broker::auth::ClientAddress::LOCAL)
-        };
-        dispatch::respond(&self.management, table, peer, request.body(Body::from(body)).unwrap()).await
+    };
+    client.with_header("x-warren-pages", "1")
+}
+
+async fn set_permissions(node: &TestNode, name: &str, user: User) {
+    let (operator, path) = (node.operator(), format!("/api/permissions/%2F/{name}"));
+    let current = operator.get(&path).await;
+    match user {
+        User::Eve(_, Some([configure, write, read])) => {
+            let wanted =
+                json!({ "user": name, "vhost": "/", "configure": configure, "write": write, "read": read });
+            if current.body != wanted {
+                operator.call("PUT", &path, wanted).await;
+            }
+        }
+        _ if current.status.is_success() => drop(operator.call("DELETE", &path, json!({})).await),
+        _ => {}
+    }
+}
+
+impl Call {
+    async fn send(&self, client: &Client) -> Response {
+        client.request(self.table, self.method, &self.path, example_body(&self.path)).await
     }
 
-    async fn watch(&self, path: &str) -> Response {
-        let path = path.strip_prefix("/api").unwrap().replace('%', "%25");
-        self.send(API, "GET", &format!("/api/warren/events?get={path}"), String::new()).await
+    /// Sends the request as `eve`, and then restores what it has deleted. Returns the response and the audit log.
+    async fn send_and_restore(&self, node: &TestNode, client: &Client, user: User) -> (Response, String) {
+        node.node().admin().audit().reset_refusal_limit();
+        take_audit_log();
+        let (response, log) = (self.send(client).await, take_audit_log());
+        if self.method == "DELETE" && response.status().is_success() {
+            node.restore_objects().await;
+            set_permissions(node, "eve", user).await;
+        }
+        if self.path.ends_with("/undrain") {
+            node.wait_until_serving().await;
+        }
+        (response, log)
     }
+}
 
-    fn changes(&self) -> Vec<String> {
-        let mut changes = self.fake.changes.lock().unwrap().clone();
-        changes.retain(|change| !change.starts_with("look "));
-        changes
-    }
+async fn text(response: Response) -> String {
+    String::from_utf8_lossy(&axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap())
+        .into_owned()
+}
+
+async fn watch(client: &Client, path: &str) -> Response {
+    let path = path.strip_prefix("/api").unwrap().replace('%', "%25");
+    client.request(API, "GET", &format!("/api/warren/events?get={path}"), "").await
 }
 
 thread_local!(static LOG: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) });
@@ -251,50 +260,67 @@ fn is_login(route: &Route) -> bool {
     matches!(route.body, BodyKind::LoginForm | BodyKind::TokenForm | BodyKind::LoginJson)
 }
 
-#[tokio::test]
+async fn check_access(node: &TestNode, client: &Client, user: User, call: &Call) {
+    let Call { route, method, path, .. } = call;
+    let (response, log) = call.send_and_restore(node, client, user).await;
+    let status = response.status();
+    let context = format!("{method} {path} as {user:?}: {status} {log}");
+    if !is_allowed(user, route) {
+        assert_eq!(status, StatusCode::UNAUTHORIZED, "{context}");
+        assert!(log.contains("refused") && !log.contains("changed"), "{context}");
+        return;
+    }
+    // These check the session's user, or the permissions for objects that the path does not name.
+    let checks_more = matches!(route.handler, Handler::Session(_))
+        || path == "/api/warren/route"
+        || (needs_write(path) && !matches!(user, User::Eve(_, Some([_, ".*", _]))));
+    assert!(status != StatusCode::UNAUTHORIZED || checks_more, "{context}");
+    let is_audited = matches!(
+        route.effect,
+        Effect::Audited | Effect::AuditedData | Effect::AuditedUnlessDryRun | Effect::Operational
+    );
+    assert_eq!(log.contains("changed"), is_audited && status.is_success(), "{context}");
+    let is_audited_read = route.effect == Effect::AuditedRead && status.is_success();
+    assert_eq!(log.contains("read protocol="), is_audited_read, "{context}");
+}
+
+/// Returns whether the broker requires the write permission for the destination of the route's messages.
+fn needs_write(path: &str) -> bool {
+    ["/publish", "/move", "/history/replay", "/undelete"].iter().any(|end| path.ends_with(end))
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_route_admits_exactly_its_users_and_audits_as_declared() {
-    let users = users();
-    for Call { table, route, method, path, .. } in calls().iter().filter(|call| !is_login(call.route)) {
-        for &user in &users {
-            let (node, context) = (Node::new(user), format!("{method} {path} as {user:?}"));
-            take_audit_log();
-            let status = node.send(table, method, path, example_body(path)).await.status();
-            let log = take_audit_log();
-            if !is_allowed(user, route) {
-                assert_eq!(status, StatusCode::UNAUTHORIZED, "{context}");
-                assert!(log.contains("refused") && !log.contains("changed"), "{context}: {log}");
-                assert_eq!(node.changes(), [""; 0], "{context}");
-                continue;
-            }
-            // These handlers check the session's user, and the vhost in the body.
-            let checks_more = matches!(route.handler, Handler::Session(_)) || path == "/api/warren/route";
-            assert!(status != StatusCode::UNAUTHORIZED || checks_more, "{context}");
-            let is_audited = matches!(
-                route.effect,
-                Effect::Audited | Effect::AuditedData | Effect::AuditedUnlessDryRun | Effect::Operational
-            );
-            assert_eq!(
-                log.contains("changed"),
-                is_audited && status.is_success(),
-                "{context}: {status} {log}"
-            );
-            let is_audited_read = route.effect == Effect::AuditedRead && status.is_success();
-            assert_eq!(log.contains("read protocol="), is_audited_read, "{context}: {log}");
-            assert!(!is_read(route) || node.changes().is_empty(), "{context}");
+    let node = start().await;
+    let calls = Vec::from_iter(calls().into_iter().filter(|call| !is_login(call.route)));
+    for user in users() {
+        let client = log_in(&node, "eve", user).await;
+        // Otherwise a purge would not change the state.
+        node.client("guest").publish("hello", b"").await;
+        let before = node.state().await;
+        let (changes, others): (Vec<_>, Vec<_>) =
+            calls.iter().partition(|call| is_allowed(user, call.route) && !is_read(call.route));
+        for call in others {
+            check_access(&node, &client, user, call).await;
+        }
+        assert_eq!(node.state().await, before, "after the reads and the refused requests of {user:?}");
+        for call in changes {
+            check_access(&node, &client, user, call).await;
         }
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn only_a_serving_primary_accepts_changes_of_replicated_state() {
-    use warren_broker::admin::Role::{Fenced, Held, Standby, Yielding};
-    for Call { table, route, method, path, .. } in calls() {
-        for role in
-            [Standby, Yielding, Fenced, Held].into_iter().filter(|_| matches!(route.handler, Handler::Api(_)))
-        {
-            let (node, context) = (Node::new(ADMINISTRATOR), format!("{method} {path} on {role:?}"));
-            node.fake.standby.lock().unwrap().role = role;
-            let is_allowed = is_read(route)
+    let (primary, held) = tokio::join!(TestNode::start(), TestNode::empty(|config| config.standby = true));
+    let standby = primary.start_standby().await;
+    for (node, role) in [(&held, "held"), (&standby, "standby")] {
+        let mut calls =
+            Vec::from_iter(calls().into_iter().filter(|call| matches!(call.route.handler, Handler::Api(_))));
+        // The standby's routes can change the role, so they are last.
+        calls.sort_by_key(|call| call.path.starts_with("/api/standby"));
+        let (allowed, refused): (Vec<_>, Vec<_>) = calls.iter().partition(|Call { route, path, .. }| {
+            is_read(route)
                 || (path.starts_with("/api/standby") && !path.ends_with("/replay"))
                 || path == "/api/warren/backups"
                 || [
@@ -306,50 +332,73 @@ async fn only_a_serving_primary_accepts_changes_of_replicated_state() {
                     "/api/warren/explain-access",
                 ]
                 .iter()
-                .any(|prefix| path.starts_with(prefix));
-            let response = node.send(table, method, &path, example_body(&path)).await;
-            assert_eq!(response.status() != StatusCode::CONFLICT, is_allowed, "{context}");
-            if !is_allowed {
-                let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
-                assert!(String::from_utf8_lossy(&body).contains(role.as_str()), "{context}");
-                assert_eq!(node.changes(), [""; 0], "{context}");
-            }
+                .any(|prefix| path.starts_with(prefix))
+        });
+        let client = node.client("guest");
+        let before = client.get("/api/definitions").await.body;
+        for call in refused {
+            let (response, context) =
+                (call.send(&client).await, format!("{} {} on {role}", call.method, call.path));
+            assert_eq!(response.status(), StatusCode::CONFLICT, "{context}");
+            assert!(text(response).await.contains(role), "{context}");
+        }
+        assert_eq!(client.get("/api/definitions").await.body, before, "{role}");
+        // The dispatcher treats the roles alike, and requests for a standby's messages can wait for a timeout.
+        for call in allowed.into_iter().filter(|_| role == "held") {
+            assert_ne!(
+                call.send(&client).await.status(),
+                StatusCode::CONFLICT,
+                "{} {}",
+                call.method,
+                call.path
+            );
         }
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn every_handler_gets_the_placeholders_that_it_uses() {
-    for Call { table, method, path, .. } in calls() {
-        let response = Node::new(ADMINISTRATOR).send(table, method, &path, example_body(&path)).await;
-        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
-        assert!(!String::from_utf8_lossy(&body).contains("no placeholder"), "{method} {path}");
+    let node = start().await;
+    let client = log_in(&node, "eve", ADMINISTRATOR).await;
+    for call in calls() {
+        let (response, _) = call.send_and_restore(&node, &client, ADMINISTRATOR).await;
+        assert!(!text(response).await.contains("no placeholder"), "{} {}", call.method, call.path);
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn every_route_refuses_a_body_above_its_limit() {
+    let node = start().await;
+    let client = log_in(&node, "eve", ADMINISTRATOR).await;
     for Call { table, route, method, path, .. } in calls() {
         if route.body != BodyKind::Ignored {
-            let (node, limit) = (Node::new(ADMINISTRATOR), route.body.max_bytes());
-            let response = node.send(table, method, &path, " ".repeat(limit + 1)).await;
-            let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
-            assert!(String::from_utf8_lossy(&body).contains(&format!("longer than {limit} bytes")), "{path}");
+            let limit = route.body.max_bytes();
+            let response = client.request(table, method, &path, " ".repeat(limit + 1)).await;
+            assert!(text(response).await.contains(&format!("longer than {limit} bytes")), "{path}");
         }
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn dry_run_flag_does_not_bypass_the_audit_log() {
-    for Call { table, method, path, .. } in calls().iter().filter(|call| !is_read(call.route)) {
-        let log_of = async |target: &str| {
-            let node = Node::new(ADMINISTRATOR);
-            take_audit_log();
-            node.send(table, method, target, example_body(path)).await;
-            (take_audit_log().contains("changed"), node.changes())
-        };
-        let (is_logged, changes) = log_of(&format!("{path}?dry_run=true")).await;
-        assert!(is_logged == log_of(path).await.0 || changes.is_empty(), "{method} {path}");
+    let node = start().await;
+    let client = log_in(&node, "eve", ADMINISTRATOR).await;
+    for call in calls().into_iter().filter(|call| !is_read(call.route)) {
+        let before = node.state().await;
+        take_audit_log();
+        client
+            .request(
+                call.table,
+                call.method,
+                &format!("{}?dry_run=true", call.path),
+                example_body(&call.path),
+            )
+            .await;
+        let (is_logged, is_unchanged) = (take_audit_log().contains("changed"), node.state().await == before);
+        node.restore_objects().await;
+        set_permissions(&node, "eve", ADMINISTRATOR).await;
+        let (_, log) = call.send_and_restore(&node, &client, ADMINISTRATOR).await;
+        assert!(is_logged || !log.contains("changed") || is_unchanged, "{} {}", call.method, call.path);
     }
 }
 
@@ -395,48 +444,67 @@ fn the_tables_follow_the_access_policy() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn event_stream_is_read_only_and_authorized_like_get() {
     let users = [ADMINISTRATOR, User::Eve("management", None), User::Eve("management", Some([""; 3]))];
-    for Call { route, method, path, .. } in calls().iter().filter(|call| call.path.starts_with("/api/")) {
-        for user in users {
-            let node = Node::new(user);
-            let event = node.watch(path).await.into_body().into_data_stream().next().await.unwrap().unwrap();
+    let node = start().await;
+    for user in users {
+        let client = log_in(&node, "eve", user).await;
+        let before = node.state().await;
+        for Call { route, method, path, .. } in calls().iter().filter(|call| call.path.starts_with("/api/")) {
+            let event =
+                watch(&client, path).await.into_body().into_data_stream().next().await.unwrap().unwrap();
             let event: Value = serde_json::from_slice(event.strip_prefix(b"data: ").unwrap()).unwrap();
-            assert_eq!(node.changes(), [""; 0], "{path}");
             if *method == "GET" {
                 assert_eq!(event["error"] == 401, !is_allowed(user, route), "{path} as {user:?}: {event}");
             }
         }
+        assert_eq!(node.state().await, before, "{user:?}");
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(flavor = "multi_thread")]
 async fn an_event_stream_follows_changes_of_its_users_rights() {
+    let node = start().await;
     let reader = User::Eve("management", Some([".*"; 3]));
-    for (user, password_hash, expected) in [
-        (reader, "hash", Some(":\n\n")),
-        (User::Eve("management", Some([".*", ".*", ""])), "hash", Some("\"error\":401")),
-        (reader, "new hash", None),
-        (User::Eve("impersonator", Some([".*"; 3])), "hash", None),
-        (User::Anonymous, "", None),
-    ] {
-        let node = Node::new(reader);
+    let expected = [
+        ("same", Some(":\n\n")),
+        ("blind", Some("\"error\":401")),
+        ("rotated", None),
+        ("untagged", None),
+        ("deleted", None),
+    ];
+    let mut streams = Vec::new();
+    for (name, _) in expected {
+        let client = log_in(&node, name, reader).await;
         let mut events =
-            node.watch("/api/warren/queues/%2F/hello/messages").await.into_body().into_data_stream();
-        let mut next = async || Some(String::from_utf8(events.next().await?.unwrap().to_vec()).unwrap());
-        assert!(next().await.unwrap().contains("three"));
-        node.set_eve(user, password_hash);
-        let event = next().await;
-        assert_eq!(event.is_some(), expected.is_some(), "{user:?}: {event:?}");
-        assert!(event.unwrap_or_default().contains(expected.unwrap_or_default()), "{user:?}");
+            watch(&client, "/api/warren/queues/%2F/hello/messages").await.into_body().into_data_stream();
+        assert!(String::from_utf8_lossy(&events.next().await.unwrap().unwrap()).contains("three"));
+        streams.push(events);
+    }
+    log_in(&node, "same", reader).await;
+    log_in(&node, "blind", User::Eve("management", Some([".*", ".*", ""]))).await;
+    node.operator()
+        .call("PUT", "/api/users/rotated", json!({ "tags": "management", "password": "new" }))
+        .await;
+    log_in(&node, "untagged", User::Eve("impersonator", Some([".*"; 3]))).await;
+    node.operator().call("DELETE", "/api/users/deleted", json!({})).await;
+    // A stream polls only while it is being read.
+    for ((name, expected), mut events) in expected.into_iter().zip(streams) {
+        let event = events.next().await.map(|event| String::from_utf8(event.unwrap().to_vec()).unwrap());
+        assert_eq!(event.is_some(), expected.is_some(), "{name}: {event:?}");
+        assert!(event.unwrap_or_default().contains(expected.unwrap_or_default()), "{name}");
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(flavor = "multi_thread")]
 async fn an_event_stream_audits_the_messages_that_it_sends() {
-    let node = Node::new(ADMINISTRATOR);
-    let mut events = node.watch("/api/warren/queues/%2F/hello/messages").await.into_body().into_data_stream();
+    let node = start().await;
+
+    let mut events = watch(&node.client("guest"), "/api/warren/queues/%2F/hello/messages")
+        .await
+        .into_body()
+        .into_data_stream();
     for is_new in [true, false] {
         take_audit_log();
         events.next().await.unwrap().unwrap();
@@ -444,25 +512,25 @@ async fn an_event_stream_audits_the_messages_that_it_sends() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn one_user_cannot_take_all_event_streams() {
-    let mut node = Node::new(ADMINISTRATOR);
-    let mut streams = Vec::new();
+    let node = start().await;
+    let (guest, mut streams) = (node.client("guest"), Vec::new());
     for _ in 0..17 {
-        streams.push(node.watch("/api/whoami").await);
+        streams.push(watch(&guest, "/api/whoami").await);
     }
     assert_eq!((streams[15].status().as_u16(), streams[16].status().as_u16()), (200, 429));
-    node.user = User::Operator;
-    assert_eq!(node.watch("/api/whoami").await.status(), 200);
-    node.user = ADMINISTRATOR;
+    assert_eq!(watch(&node.operator(), "/api/whoami").await.status(), 200);
     streams.swap_remove(0);
-    assert_eq!(node.watch("/api/whoami").await.status(), 200);
+    assert_eq!(watch(&guest, "/api/whoami").await.status(), 200);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_password_cannot_renew_a_session_token() {
-    let client = crate::testing::Client::of("ann").with_header("x-warren-pages", "1");
-    let client = client.with_header("cookie", "warren_session=chosen");
+    let node = start().await;
+    let client =
+        node.client("ann").with_header("x-warren-pages", "1").with_header("cookie", "warren_session=chosen");
+    let before = node.node().admin().parameters().len();
     assert_eq!(client.send("PUT", "/api/session", "").await.status, 401);
-    assert_eq!(client.changes(), [""; 0]);
+    assert_eq!(node.node().admin().parameters().len(), before);
 }

@@ -3,34 +3,35 @@
 use serde_json::{Value, json};
 
 use super::names;
-use crate::testing::Client;
+use crate::testing::{SHOVEL, TestNode, assert_includes};
 
-const SHOVEL: &str = r#"{"value":{"src-uri":"amqp://","dest-uri":"amqp://","src-queue":"q"}}"#;
-
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn vhosts_are_created_and_deleted() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     assert_eq!(client.send("PUT", "/api/vhosts/new", "").await.status, 201);
     assert_eq!(client.send("PUT", "/api/vhosts/%2F", "{}").await.status, 204);
     assert_eq!(client.send("DELETE", "/api/vhosts/other", "").await.status, 204);
     assert_eq!(client.send("DELETE", "/api/vhosts/none", "").await.status, 404);
-    assert_eq!(
-        client.changes(),
-        ["create vhost new for guest", "create vhost / for guest", "delete vhost other"]
+    assert_eq!(names(&client.get("/api/vhosts").await.body), ["/", "new"]);
+    assert_includes(
+        &client.get("/api/vhosts/new/permissions").await.body,
+        json!([{ "user": "guest", "read": ".*" }]),
     );
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_user_cannot_have_both_a_password_and_a_hash() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
+    let user = json!({ "tags": "monitoring, management", "password": "eve" });
+    assert_eq!(client.send("PUT", "/api/users/eve", user.to_string()).await.status, 201);
+    assert_eq!(node.client("eve").get("/api/whoami").await.body["tags"], json!(["monitoring", "management"]));
+    let hash = client.get("/api/users/ann").await.body["password_hash"].clone();
+    let hashed = json!({ "tags": ["policymaker"], "password_hash": hash,
+        "hashing_algorithm": "rabbit_password_hashing_sha256" });
+    assert_eq!(client.send("PUT", "/api/users/eve", hashed.to_string()).await.status, 204);
     for (body, status) in [
-        (r#"{"tags":"monitoring, management","password":"p"}"#, 201),
-        (
-            r#"{"tags":["policymaker"],"password_hash":"aGg=",
-                "hashing_algorithm":"rabbit_password_hashing_sha256"}"#,
-            201,
-        ),
-        (r#"{"tags":""}"#, 201),
         (r#"{"password":"p"}"#, 400),
         (r#"{"tags":"","password":"p","password_hash":"h"}"#, 400),
         (r#"{"tags":[7],"password":"p"}"#, 400),
@@ -39,21 +40,15 @@ async fn a_user_cannot_have_both_a_password_and_a_hash() {
     ] {
         assert_eq!(client.send("PUT", "/api/users/eve", body).await.status, status, "{body}");
     }
-    assert_eq!(
-        client.changes(),
-        [
-            r#"put user eve Plain("p") ["monitoring", "management"]"#,
-            r#"put user eve Hash("aGg=") ["policymaker"]"#,
-            r#"put user eve Hash("") []"#,
-        ]
-    );
-    assert_eq!(client.send("PUT", "/api/users/ann", r#"{"tags":""}"#).await.status, 204);
-    assert_eq!(client.get("/api/users/guest").await.body["tags"], json!(["administrator"]));
+    assert_includes(&client.get("/api/users/eve").await.body, hashed);
+    assert_eq!(client.send("PUT", "/api/users/new", r#"{"tags":""}"#).await.status, 201);
+    assert_includes(&client.get("/api/users/new").await.body, json!({ "password_hash": "", "tags": [] }));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn permissions_need_three_patterns_and_an_existing_user_and_vhost() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     let body = r#"{"configure":"^c","write":"^w","read":"^r"}"#;
     assert_eq!(client.send("PUT", "/api/permissions/%2F/ann", body).await.status, 204);
     let missing = client.send("PUT", "/api/permissions/%2F/ann", r#"{"write":""}"#).await;
@@ -67,16 +62,22 @@ async fn permissions_need_three_patterns_and_an_existing_user_and_vhost() {
             "{path}"
         );
     }
+    assert_includes(
+        &client.get("/api/users/ann/permissions").await.body,
+        json!([{ "configure": "^c", "write": "^w", "read": "^r" }]),
+    );
     assert_eq!(client.send("DELETE", "/api/permissions/%2F/ann", "").await.status, 204);
     assert_eq!(client.send("DELETE", "/api/permissions/%2F/mon", "").await.status, 404);
-    assert_eq!(client.changes(), ["permit ann / ^c ^w ^r", "clear / ann"]);
-    assert_eq!(client.get("/api/permissions").await.body.as_array().unwrap().len(), 3);
-    assert_eq!(client.get("/api/users/ann/permissions").await.body[0]["configure"], "^ann");
+    assert_includes(
+        &client.get("/api/permissions").await.body,
+        json!([{ "user": "bob" }, { "user": "guest" }]),
+    );
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn policies_and_operator_policies_are_listed_set_and_deleted() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     assert_eq!(names(&client.get("/api/policies").await.body), ["limit", "theirs"]);
     assert_eq!(names(&client.get("/api/operator-policies/%2F").await.body), ["cap"]);
     assert_eq!(
@@ -84,6 +85,7 @@ async fn policies_and_operator_policies_are_listed_set_and_deleted() {
         json!({ "vhost": "/", "name": "limit", "pattern": "^h", "apply-to": "queues", "priority": 3,
             "definition": { "max-length": 5 } })
     );
+    assert_eq!(client.get("/api/queues/%2F/hello").await.body["policy"], "limit");
     let put = |path: &'static str, body: Value| client.send("PUT", path, body.to_string());
     let body = json!({ "pattern": "^a", "definition": { "expires": 7 }, "priority": -1 });
     assert_eq!(put("/api/policies/%2F/new", body.clone()).await.status, 201);
@@ -97,27 +99,21 @@ async fn policies_and_operator_policies_are_listed_set_and_deleted() {
     assert_eq!(empty.body["reason"], "Validation failed\n\nno policy provided\n");
     assert_eq!(client.send("DELETE", "/api/policies/%2F/limit", "").await.status, 204);
     assert_eq!(client.send("DELETE", "/api/operator-policies/%2F/limit", "").await.status, 404);
-    assert_eq!(
-        client.changes(),
-        [
-            "policy / new operator=false ^a all -1 {\"expires\":7}",
-            "policy / cap operator=true ^a queues -1 {\"expires\":7}",
-            "policy / new operator=false x all 0 {}",
-            "delete policy / limit operator=false",
-        ]
-    );
-    let ann = Client::of("ann");
-    assert_eq!(ann.send("PUT", "/api/policies/%2F/new", body.to_string()).await.status, 401);
-    assert_eq!(client.get("/api/queues/%2F/hello").await.body["policy"], "limit");
+    assert_includes(&client.get("/api/policies/%2F").await.body, json!([body]));
+    assert_eq!(client.get("/api/policies/%2F/new").await.body["apply-to"], "all");
+    assert_includes(&client.get("/api/operator-policies/%2F/cap").await.body, body.clone());
+    assert_eq!(client.get("/api/operator-policies/%2F/cap").await.body["apply-to"], "queues");
+    assert_eq!(node.client("ann").send("PUT", "/api/policies/%2F/new", body.to_string()).await.status, 401);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn limits_are_listed_and_set_one_by_one() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     let put = |path: &'static str, body: &'static str| client.send("PUT", path, body);
-    assert_eq!(
-        client.get("/api/vhost-limits").await.body,
-        json!([{ "vhost": "other", "value": { "max-queues": 3 }, "usage": { "bytes": 7, "throttled": true } }])
+    assert_includes(
+        &client.get("/api/vhost-limits").await.body,
+        json!([{ "vhost": "other", "value": { "max-queues": 3 } }]),
     );
     assert_eq!(client.get("/api/vhost-limits/%2F").await.body, json!([]));
     assert_eq!(
@@ -136,49 +132,42 @@ async fn limits_are_listed_and_set_one_by_one() {
     assert_eq!(put("/api/vhost-limits/other/max-queues", "{}").await.body["reason"], "[{key_missing,value}]");
     assert_eq!(put("/api/vhost-limits/none/max-queues", r#"{"value":5}"#).await.status, 404);
     assert_eq!(put("/api/user-limits/none/max-channels", r#"{"value":5}"#).await.status, 404);
-    let ann = Client::of("ann").send("PUT", "/api/vhost-limits/%2F/max-queues", r#"{"value":5}"#).await;
+    let ann = node.client("ann").send("PUT", "/api/vhost-limits/%2F/max-queues", r#"{"value":5}"#).await;
     assert_eq!(ann.status, 401);
-    assert_eq!(
-        client.changes(),
-        [
-            "limit vhost other connections=Some(5) queues=Some(3)",
-            "limit vhost other connections=None queues=None",
-            "limit user ann connections=Some(2) channels=Some(0)",
-            "limit user ann connections=None channels=None",
-        ]
-    );
+    assert_eq!(client.get("/api/vhost-limits/other").await.body[0]["value"], json!({ "max-connections": 5 }));
+    assert_eq!(client.get("/api/user-limits/ann").await.body[0]["value"], json!({ "max-channels": 0 }));
+    assert_eq!(put("/api/vhost-limits/other/max-bytes", r#"{"value":1000000}"#).await.status, 204);
+    client.wait_for("/api/vhost-limits", json!([{ "usage": { "bytes": 0, "throttled": false } }])).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_protected_vhost_cannot_be_deleted() {
-    let client = Client::of("guest");
-    let refused = client.send("DELETE", "/api/vhosts/%2F", "").await;
-    assert_eq!((refused.status.as_u16(), &refused.body["error"]), (412, &json!("precondition_failed")));
-    assert_eq!(client.send("DELETE", "/api/vhosts/%2F/deletion/protection", "").await.status, 204);
-    assert_eq!(client.send("POST", "/api/vhosts/other/deletion/protection", "").await.status, 204);
+    let node = TestNode::start().await;
+    let client = node.client("guest");
+    let (path, protection) = ("/api/vhosts/other", "/api/vhosts/other/deletion/protection");
+    assert_eq!(client.send("POST", protection, "").await.status, 204);
     assert_eq!(client.send("POST", "/api/vhosts/none/deletion/protection", "").await.status, 404);
-    let vhost = client.get("/api/vhosts/%2F").await.body;
-    assert_eq!(vhost["protected_from_deletion"], true);
-    assert_eq!((&vhost["description"], &vhost["tags"]), (&json!("the vhost /"), &json!(["t"])));
-    assert_eq!(vhost["default_queue_type"], "classic");
-    let body = r#"{"description":"new","default_queue_type":"stream","tags":"a,b","tracing":true}"#;
-    assert_eq!(client.send("PUT", "/api/vhosts/other", body).await.status, 204);
-    let bad = client.send("PUT", "/api/vhosts/other", r#"{"default_queue_type":"x"}"#).await;
-    assert_eq!(bad.status, 400);
-    assert_eq!(
-        client.changes(),
-        [
-            "say of /: the vhost / [\"t\"]  protected=false traced=false",
-            "say of other: the vhost other [\"t\"] quorum protected=true traced=false",
-            "create vhost other for guest",
-            "say of other: new [\"a\", \"b\"] stream protected=false traced=true",
-        ]
+    let refused = client.send("DELETE", path, "").await;
+    assert_eq!((refused.status.as_u16(), &refused.body["error"]), (412, &json!("precondition_failed")));
+    assert_includes(
+        &client.get(path).await.body,
+        json!({ "protected_from_deletion": true, "description": "the vhost other", "tags": ["t"] }),
     );
+    assert_eq!(client.get("/api/vhosts/%2F").await.body["default_queue_type"], "classic");
+    let body = r#"{"description":"new","default_queue_type":"stream","tags":"a,b","tracing":true}"#;
+    assert_eq!(client.send("PUT", path, body).await.status, 204);
+    assert_eq!(client.send("PUT", path, r#"{"default_queue_type":"x"}"#).await.status, 400);
+    let changed = json!({ "protected_from_deletion": true, "description": "new", "tags": ["a", "b"],
+        "default_queue_type": "stream", "tracing": true });
+    assert_includes(&client.get(path).await.body, changed);
+    assert_eq!(client.send("DELETE", protection, "").await.status, 204);
+    assert_eq!(client.send("DELETE", path, "").await.status, 204);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn topic_permissions_are_always_returned_as_a_list() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     let known =
         json!([{ "user": "ann", "vhost": "/", "exchange": "amq.topic", "write": "^a", "read": ".*" }]);
     for path in [
@@ -191,7 +180,7 @@ async fn topic_permissions_are_always_returned_as_a_list() {
         assert_eq!(client.get(path).await.body, known, "{path}");
     }
     assert_eq!(client.get("/api/topic-permissions/%2F/guest").await.status, 404);
-    let body = r#"{"exchange":"amq.topic","write":"w","read":"r"}"#;
+    let body = r#"{"exchange":"events","write":"w","read":"r"}"#;
     assert_eq!(client.send("PUT", "/api/topic-permissions/%2F/ann", body).await.status, 201);
     let anonymous = client.send("PUT", "/api/topic-permissions/%2F/nobody", body).await;
     assert_eq!(
@@ -200,30 +189,41 @@ async fn topic_permissions_are_always_returned_as_a_list() {
     );
     assert_eq!(client.send("PUT", "/api/topic-permissions/%2F/ann", "{}").await.status, 400);
     assert_eq!(client.send("DELETE", "/api/topic-permissions/%2F/ann/amq.topic", "").await.status, 204);
-    assert_eq!(client.send("DELETE", "/api/topic-permissions/%2F/ann", "").await.status, 204);
-    assert_eq!(
-        client.changes(),
-        ["topic ann / amq.topic w r", "clear topic ann / Some(\"amq.topic\")", "clear topic ann / None"]
+    assert_includes(
+        &client.get("/api/topic-permissions").await.body,
+        json!([{ "exchange": "events", "write": "w", "read": "r" }]),
     );
+    assert_eq!(client.send("DELETE", "/api/topic-permissions/%2F/ann", "").await.status, 204);
+    assert_eq!(client.get("/api/topic-permissions").await.body, json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_definition_gets_its_owner_before_it_is_stored() {
-    let client = Client::of("guest");
-    assert!(client.send("PUT", "/api/parameters/shovel/%2F/move", SHOVEL).await.status.is_success());
-    let changes = client.fake.changes.lock().unwrap().clone();
-    let sets_owner: Vec<bool> = changes.iter().map(|change| change.contains("internal_link_owner")).collect();
-    assert_eq!(sets_owner, [true, false]);
+    let node = TestNode::start().await;
+    let (client, admin) = (node.client("guest"), node.node().admin());
+    let owners =
+        || admin.parameters().iter().filter(|one| format!("{one:?}").contains("internal_link_owner")).count();
+    let before = owners();
+    // The request stops wherever it waits for a change, so the state between its changes is visible.
+    let mut put = std::pin::pin!(client.send("PUT", "/api/parameters/shovel/%2F/new", SHOVEL));
+    let reply = std::future::poll_fn(|context| {
+        let is_stored = admin.parameters().iter().any(|one| one.component == "shovel" && one.name == "new");
+        assert!(!is_stored || owners() > before);
+        put.as_mut().poll(context)
+    })
+    .await;
+    assert_eq!((reply.status.as_u16(), owners()), (201, before + 1));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn parameters_are_stored_by_component_and_global_ones_by_name() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     let components: Vec<Value> = client.get("/api/parameters").await.body.as_array().unwrap().clone();
     let components: Vec<&str> = components.iter().map(|one| one["component"].as_str().unwrap()).collect();
     assert_eq!(components, ["operator_policy", "shovel", "vhost-limits"]);
-    let shovel =
-        json!({ "vhost": "/", "component": "shovel", "name": "move", "value": { "src-queue": "hello" } });
+    let value = json!({ "src-uri": "amqp://", "dest-uri": "amqp://", "src-queue": "q" });
+    let shovel = json!({ "vhost": "/", "component": "shovel", "name": "move", "value": value });
     assert_eq!(client.get("/api/parameters/shovel").await.body, json!([shovel]));
     assert_eq!(client.get("/api/parameters/shovel/other").await.body, json!([]));
     assert_eq!(client.get("/api/parameters/shovel/%2F/move").await.body, shovel);
@@ -251,25 +251,19 @@ async fn parameters_are_stored_by_component_and_global_ones_by_name() {
     assert_eq!(put("/api/parameters/shovel/none/s", r#"{"value":1}"#).await.status, 404);
     assert_eq!(client.send("DELETE", "/api/parameters/shovel/%2F/move", "").await.status, 204);
 
-    assert_eq!(
-        client.get("/api/global-parameters").await.body,
-        json!([{ "name": "cluster_tags", "value": { "a": 1 } }])
-    );
     assert_eq!(client.get("/api/global-parameters/cluster_tags").await.body["value"], json!({ "a": 1 }));
     assert_eq!(client.get("/api/global-parameters/none").await.status, 404);
     assert_eq!(put("/api/global-parameters/x", r#"{"value":[1,"a"]}"#).await.status, 201);
     assert_eq!(put("/api/cluster-name", r#"{"name":"rabbits"}"#).await.status, 204);
     assert_eq!(client.send("DELETE", "/api/global-parameters/cluster_tags", "").await.status, 204);
-    assert_eq!(Client::of("ann").get("/api/parameters").await.status, 401);
+    assert_eq!(node.client("ann").get("/api/parameters").await.status, 401);
+    assert_includes(
+        &client.get("/api/parameters/shovel").await.body,
+        json!([{ "name": "s", "value": value }]),
+    );
+    assert_eq!(client.get("/api/vhost-limits/%2F").await.body[0]["value"], json!({ "max-queues": 2 }));
     assert_eq!(
-        client.changes(),
-        [
-            "parameter Some(\"/\") shovel s {\"dest-uri\":\"amqp://\",\"src-queue\":\"q\",\"src-uri\":\"amqp://\"}",
-            "limit vhost / connections=None queues=Some(2)",
-            "clear parameter Some(\"/\") shovel move",
-            "parameter None  x [1,\"a\"]",
-            "parameter None  cluster_name \"rabbits\"",
-            "clear parameter None  cluster_tags",
-        ]
+        client.get("/api/global-parameters").await.body,
+        json!([{ "name": "cluster_name", "value": "rabbits" }, { "name": "x", "value": [1, "a"] }])
     );
 }

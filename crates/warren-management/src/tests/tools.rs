@@ -2,42 +2,51 @@
 
 use serde_json::{Value, json};
 
-use crate::testing::{Client, FakeBroker};
+use crate::testing::{TestNode, assert_includes};
 
 fn body(name: &str, password: &str) -> String {
     format!("username={name}&password={password}")
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_queue_reports_message_counters_and_rates() {
-    let client = Client::of("guest");
-    let queue = client.get("/api/queues/%2F/hello").await.body;
-    let stats = &queue["message_stats"];
-    assert_eq!((&stats["publish"], &stats["publish_details"]), (&json!(6), &json!({ "rate": 1.0 })));
-    assert_eq!((&stats["deliver_get"], &stats["deliver_get_details"]), (&json!(3), &json!({ "rate": 0.0 })));
-    assert_eq!(stats["ack"], 2);
-    assert_eq!(queue["messages_details"], json!({ "rate": 1.0 }));
-    let columns = client.get("/api/queues/%2F?columns=name,message_stats.publish").await.body;
-    assert_eq!(columns[0], json!({ "name": "hello", "message_stats": { "publish": 6 } }));
-    // The queue's leader did not respond, so there are no counters.
-    assert_eq!(client.get("/api/queues/%2F/orphan").await.body.get("message_stats"), None);
+    let node = TestNode::start().await;
+    let client = node.client("guest");
+    let mut consumer = node.connect("guest").await;
+    consumer.consume("hello").await;
+    consumer.ack_first().await;
+    let counters = json!({ "message_stats": { "publish": 3, "deliver_get": 2, "ack": 1 } });
+    let queue = client.wait_for("/api/queues/%2F/hello", counters).await;
+    for rate in ["/message_stats/publish_details", "/message_stats/deliver_get_details", "/messages_details"]
+    {
+        assert!(queue.pointer(rate).unwrap()["rate"].is_f64(), "{rate} in {queue}");
+    }
+    let hello = json!({ "name": "hello", "message_stats": { "publish": 3 } });
+    let columns =
+        client.wait_for("/api/queues/%2F?columns=name,message_stats.publish", json!([hello, {}])).await;
+    assert_eq!(columns[0], hello);
+    assert_eq!(client.get("/api/queues/%2F/shallow").await.body.get("message_stats"), None);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_overview_reports_publisher_counters_and_churn() {
-    let overview = Client::of("guest").get("/api/overview").await.body;
-    let stats = &overview["message_stats"];
-    assert_eq!((&stats["publish"], &stats["publish_details"]), (&json!(9), &json!({ "rate": 1.0 })));
-    assert_eq!((&stats["confirm"], &stats["disk_writes"]), (&json!(8), &json!(0)));
-    assert_eq!(overview["churn_rates"]["connection_created"], 2);
+    let node = TestNode::start().await;
+    let mut publisher = node.connect("guest").await;
+    publisher.publish("logs", "a/b", "four").await;
+    let expected = json!({
+        "message_stats": { "publish": 4, "publish_details": {}, "confirm": 4, "disk_writes": 0 },
+        "churn_rates": { "connection_created": 1 },
+    });
+    let overview = node.client("guest").wait_for("/api/overview", expected).await;
     let listeners = overview["listeners"].as_array().unwrap();
     assert_eq!((&listeners[0]["protocol"], &listeners[0]["port"]), (&json!("amqp"), &json!(5672)));
     assert_eq!(overview["contexts"][0]["port"], "15672");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_form_login_returns_a_token() {
-    let client = Client::new(FakeBroker::default());
+    let node = TestNode::start().await;
+    let client = node.anonymous();
     let reply = client.send("POST", "/api/login", body("guest", "guest")).await;
     assert_eq!(
         reply.body,
@@ -51,26 +60,24 @@ async fn a_form_login_returns_a_token() {
     assert_eq!(client.send("DELETE", "/api/login", "").await.status, 204);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_memory_breakdown_has_every_category() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     let memory = client.get("/api/nodes/warren@a/memory").await.body;
     for part in ["connection_readers", "quorum_queue_procs", "metadata_store_ets", "reserved_unallocated"] {
         assert!(memory["memory"][part].is_u64(), "{part} in {memory}");
     }
     assert!(memory["memory"]["total"]["rss"].is_u64());
     assert_eq!(client.get("/api/nodes/warren@a/memory/relative").await.body["memory"]["total"], 100);
-    assert_eq!(client.get("/api/nodes/warren@b/memory").await.body["memory"]["total"]["rss"], 77);
-    let peer_unreachable = Client::new(FakeBroker { peer_unreachable: true, ..FakeBroker::default() })
-        .with_authorization("Basic Z3Vlc3Q6Z3Vlc3Q=");
-    assert_eq!(peer_unreachable.get("/api/nodes/warren@b/memory").await.body["memory"], "not_available");
     assert_eq!(client.get("/api/nodes/none/memory").await.status, 404);
-    assert_eq!(Client::of("ann").get("/api/nodes/warren@a/memory").await.status, 401);
+    assert_eq!(node.client("ann").get("/api/nodes/warren@a/memory").await.status, 401);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn feature_flags_are_all_on() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     let flags = client.get("/api/feature-flags").await.body;
     let quorum = flags.as_array().unwrap().iter().find(|flag| flag["name"] == "quorum_queue").unwrap();
     assert_eq!((&quorum["state"], &quorum["stability"]), (&json!("enabled"), &json!("required")));
@@ -82,13 +89,13 @@ async fn feature_flags_are_all_on() {
     assert_eq!(client.get("/api/deprecated-features/used").await.body, json!([]));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn replicas_are_reported_as_quorum_status() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     let status = client.get("/api/queues/quorum/%2F/hello/status").await.body;
-    assert_eq!(status.as_array().unwrap().len(), 2);
-    assert_eq!((&status[0]["Node Name"], &status[0]["Raft State"]), (&json!("warren@a"), &json!("leader")));
-    assert_eq!((&status[0]["Last Log Index"], &status[1]["Last Log Index"]), (&json!(10), &json!(3)));
+    assert_includes(&status, json!([{ "Node Name": "warren@a", "Raft State": "leader" }]));
+    assert!(status[0]["Last Log Index"].as_u64() > Some(0), "{status}");
     assert_eq!(client.get("/api/queues/quorum/%2F/none/status").await.status, 404);
     for (method, path) in [
         ("POST", "/api/queues/quorum/%2F/hello/replicas/add"),
@@ -99,9 +106,10 @@ async fn replicas_are_reported_as_quorum_status() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn listeners_are_checked_by_port_and_by_protocol_alias() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     let check = |name: &'static str| {
         let client = &client;
         async move { client.get(&format!("/api/health/checks/{name}")).await }
@@ -129,9 +137,11 @@ async fn listeners_are_checked_by_port_and_by_protocol_alias() {
     assert_eq!(client.get("/api/aliveness-test/none").await.status, 404);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn invalid_bodies_get_rabbitmqs_error_messages() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
+    let before = node.state().await;
     let publish = "[{key_missing,routing_key},\n {key_missing,properties},\n {key_missing,payload},\n \
         {key_missing,payload_encoding}]";
     let twice =
@@ -162,11 +172,12 @@ async fn invalid_bodies_get_rabbitmqs_error_messages() {
         let reply = client.send(method, path, body).await;
         assert_eq!((reply.status.as_u16(), &reply.body["reason"]), (400, &reason), "{method} {path} {body}");
     }
-    assert_eq!(client.changes(), Vec::<String>::new());
+    assert_eq!(node.state().await, before);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_rejects_json_gets_406_and_a_405_has_no_body() {
+    let node = TestNode::start().await;
     for (accept, status) in [
         ("text/html", 406),
         ("application/json", 200),
@@ -174,29 +185,36 @@ async fn a_client_that_rejects_json_gets_406_and_a_405_has_no_body() {
         ("application/*", 200),
         ("image/png,text/*", 406),
     ] {
-        let reply = Client::of("guest").with_accept(accept).get("/api/whoami").await;
+        let reply = node.client("guest").with_header("accept", accept).get("/api/whoami").await;
         assert_eq!(reply.status, status, "{accept}");
     }
-    let wrong = Client::of("guest").send("DELETE", "/api/overview", "").await;
+    let wrong = node.client("guest").send("DELETE", "/api/overview", "").await;
     assert_eq!((wrong.status.as_u16(), wrong.body), (405, Value::Null));
 }
 
-#[tokio::test]
-async fn listings_do_not_ask_for_stream_clients_without_streams() {
-    let client = Client::of("guest");
-    for path in ["overview", "queues", "queues/%2F/hello", "warren/queues", "consumers", "stream/consumers"] {
-        assert_eq!(client.get(&format!("/api/{path}")).await.status, 200, "{path}");
-        assert_eq!(client.changes(), [""; 0], "{path}");
-    }
+/// Listings query the other nodes for stream clients only if the directory has a stream.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_directory_knows_whether_there_are_streams() {
+    let node = TestNode::start().await;
+    let admin = node.node().admin();
+    let has_streams =
+        async || node.management.stats.queues.directory(admin.as_ref()).await.unwrap().has_streams(None);
+    assert!(!has_streams().await);
+    let stream = json!({ "durable": true, "arguments": { "x-queue-type": "stream" } });
+    node.operator().call("PUT", "/api/queues/%2F/stream", stream).await;
+    assert!(has_streams().await);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn unused_features_return_empty_lists() {
-    let client = Client::of("guest");
+    let node = TestNode::start().await;
+    let client = node.client("guest");
     for path in ["federation-links", "federation-links/%2F", "stream/connections"] {
         assert_eq!(client.get(&format!("/api/{path}")).await.body, json!([]), "{path}");
     }
     assert_eq!(client.get("/api/federation-links/none").await.status, 404);
+    let report = r#"{"component":"shovel","vhost":"/","name":"move","state":"running","node":"warren@a"}"#;
+    node.node().admin().report_links(std::sync::Arc::new(move || vec![report.to_owned()]));
     let shovels = client.get("/api/shovels/%2F").await.body;
     assert_eq!(shovels[0]["name"], "move");
     assert_eq!(client.get("/api/shovels/other").await.body, json!([]));

@@ -6,6 +6,7 @@ use warren_broker::admin::{Admin, NodeInfo};
 use warren_types::NodeId;
 
 /// Maps node IDs to names, for lists that refer to many nodes.
+#[cfg_attr(test, derive(Default))]
 pub(crate) struct NodeNames(BTreeMap<NodeId, String>);
 
 impl NodeNames {
@@ -41,18 +42,23 @@ pub(crate) fn find_node<'a>(nodes: &'a [NodeInfo], name: &str) -> Option<&'a Nod
 
 #[cfg(test)]
 mod tests {
-    use crate::testing::Client;
+    use crate::testing::TestNode;
 
-    #[tokio::test]
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_node_is_found_by_an_unambiguous_rabbitmq_name() {
-        let client = Client::of("guest");
-        for (name, status) in
-            [("warren@a", 200), ("rabbit@a", 200), ("rabbit@b", 200), ("rabbit@", 404), ("rabbit@c", 404)]
-        {
-            let node = client.get(&format!("/api/nodes/{name}")).await;
-            assert_eq!(node.status, status, "{name}");
+        let node = TestNode::start().await;
+        let client = node.client("guest");
+        for (name, status) in [
+            ("warren@a", 200),
+            ("rabbit@a", 200),
+            ("rabbit@127.0.0.1", 200),
+            ("rabbit@", 404),
+            ("rabbit@c", 404),
+        ] {
+            let reply = client.get(&format!("/api/nodes/{name}")).await;
+            assert_eq!(reply.status, status, "{name}");
         }
-        assert_eq!(client.get("/api/nodes/rabbit@b").await.body["name"], "warren@b");
+        assert_eq!(client.get("/api/nodes/rabbit@a").await.body["name"], "warren@a");
         assert_eq!(client.get("/api/nodes/rabbit@a/memory").await.status, 200);
     }
 }

@@ -80,3 +80,65 @@ pub(super) fn state(queue: &QueueInfo) -> &'static str {
         None => "down",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde_json::json;
+    use warren_broker::admin::{Detail, QueueCounters};
+    use warren_types::NodeId;
+
+    use super::*;
+    use crate::response::reply::to_value;
+    use crate::testing::{TestNode, assert_includes};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_queue_has_the_statistics_that_tools_read() {
+        let node = TestNode::start().await;
+        let hello = node.node().admin().queue("/", "hello").await.unwrap();
+        let detail = Detail {
+            loaded: 2,
+            loaded_bytes: 20,
+            capacity: 250,
+            head_timestamp: Some(1_700_000_000),
+            active_at: 1_700_000_000_123,
+            ..Detail::default()
+        };
+        let queue = QueueInfo {
+            unacked: Some(1),
+            ready_bytes: Some(30),
+            unacked_bytes: Some(10),
+            delayed: Some(5),
+            detail: Some(detail),
+            recent: (QueueCounters { publish: 5, ..QueueCounters::default() }, 5_000),
+            ..hello
+        };
+        let expected = json!({
+            "memory": 20, "messages_ram": 2, "messages_persistent": 4, "messages_delayed": 5, "message_bytes": 40,
+            "message_bytes_ready": 30, "message_bytes_unacknowledged": 10, "message_bytes_ram": 20,
+            "message_bytes_persistent": 40, "consumer_utilisation": 0.25, "consumer_capacity": 0.25,
+            "head_message_timestamp": 1_700_000_000, "idle_since": "2023-11-14T22:13:20.123+00:00", "reductions": 0,
+            "messages_details": { "rate": 1.0 }, "message_stats": { "publish_details": { "rate": 1.0 } },
+        });
+        assert_includes(&to_value(&describe_queue(&queue, &NodeNames::default())), expected);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_queue_whose_leader_does_not_respond_has_no_counts() {
+        let node = TestNode::start().await;
+        let admin = node.node().admin();
+        let spec = Arc::clone(&admin.queue("/", "hello").await.unwrap().spec);
+        let queue = QueueInfo {
+            leader: None,
+            members: vec![NodeId(1), NodeId(2)],
+            online: vec![NodeId(1)],
+            ..admin.reader().queue_info(spec, None)
+        };
+        let described = to_value(&describe_queue(&queue, &NodeNames::default()));
+        assert_includes(&described, json!({ "state": "minority", "leader": null }));
+        for key in ["messages", "consumers", "memory", "message_stats"] {
+            assert_eq!(described.get(key), None, "{key}");
+        }
+    }
+}

@@ -68,34 +68,3 @@ pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
 pub(crate) fn idle_since(active_at: u64) -> Option<String> {
     (age_ms(active_at)? > IDLE_AFTER_MS).then(|| DateFormat::IdleSince.format_ms(active_at))
 }
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use crate::testing::Client;
-
-    #[tokio::test]
-    async fn a_queue_has_the_statistics_that_tools_read() {
-        let queue = Client::of("guest").get("/api/queues/%2F/hello").await.body;
-        for (key, value) in [
-            ("memory", json!(20)),
-            ("messages_ram", json!(2)),
-            ("messages_persistent", json!(4)),
-            ("message_bytes", json!(40)),
-            ("message_bytes_ready", json!(30)),
-            ("message_bytes_unacknowledged", json!(10)),
-            ("message_bytes_ram", json!(20)),
-            ("message_bytes_persistent", json!(40)),
-            ("consumer_utilisation", json!(0.25)),
-            ("consumer_capacity", json!(0.25)),
-            ("head_message_timestamp", json!(1_700_000_000)),
-            ("idle_since", json!("2023-11-14T22:13:20.123+00:00")),
-            ("reductions", json!(0)),
-        ] {
-            assert_eq!(queue[key], value, "{key}");
-        }
-        let silent = Client::of("guest").get("/api/queues/%2F/orphan").await.body;
-        assert!(silent.get("memory").is_none());
-    }
-}

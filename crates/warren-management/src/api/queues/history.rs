@@ -316,3 +316,22 @@ fn describe_deleted(restorable: &Restorable) -> warren_api::DeletedQueue {
 pub(super) fn non_empty(name: &str) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use warren_types::history::RemovalReason;
+
+    use super::*;
+
+    #[test]
+    fn a_summary_counts_each_reason_once_per_interval() {
+        let count = |time, reason| RemovalCount { time: UnixMillis(time), reason, messages: 2 };
+        let counts = Vec::from_iter(
+            [100, 110].into_iter().flat_map(|time| RemovalReason::ALL.map(|reason| count(time, reason))),
+        );
+        let (removals, names) = (describe_removals(&counts), reason_names(Reasons::ALL));
+        assert!(names.len() < RemovalReason::ALL.len(), "some reasons share a name");
+        assert_eq!(Vec::from_iter(removals.iter().map(|one| one.reason.as_str())), names.repeat(2));
+        assert_eq!(removals.iter().map(|one| one.messages).sum::<u64>(), 2 * counts.len() as u64);
+    }
+}
