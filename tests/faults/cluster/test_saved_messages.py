@@ -244,5 +244,4 @@ def test_a_backlog_moves_even_if_the_disk_is_too_full_to_save_it(binary, tmp_pat
         other.restart()
         assert host.process.wait(timeout=200) == 0
         assert "deleted the incomplete save" in host.log_path.read_text()
-        cluster.nodes[1].restart()
         assert [number for number, _ in take_all(other, "jobs")] == numbers
