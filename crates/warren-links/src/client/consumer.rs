@@ -1,5 +1,7 @@
 //! Starts, replaces and cancels consumers.
 
+use std::time::Duration;
+
 use warren_amqp::client::calls;
 use warren_amqp::methods::{AMQPClass, basic};
 use warren_types::table::{FieldTable, ShortString};
@@ -9,6 +11,8 @@ use super::{ClientError, Connection, Response, protocol_error};
 
 /// The tags of a replaced consumer: the first if it has none of its own, and the second while its own is in use.
 const REPLACEMENT_TAGS: [&str; 2] = ["warren-link-a", "warren-link-b"];
+/// How long a requeue waits for the consumer's cancellation, whose response follows all deliveries in flight.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Options for `basic.consume`.
 #[derive(Clone, Debug, Default)]
@@ -140,12 +144,23 @@ impl Connection {
     }
 
     /// Cancels the channel's consumers, and requeues all of its unacknowledged deliveries. The nack is
-    /// buffered until the connection next performs I/O.
+    /// buffered, and the connection must be closed next.
     pub(crate) async fn cancel_and_requeue(&mut self, channel: u16) -> Result<(), ClientError> {
-        self.cancel_all(channel).await?;
+        // A slow broker still handles the nack after the cancellation.
+        tokio::time::timeout(CANCEL_TIMEOUT, self.cancel_all(channel)).await.unwrap_or(Ok(()))?;
         if self.channels.contains_key(&channel) {
             self.requeue(channel, 0, true);
         }
         Ok(())
+    }
+
+    /// Requeues the deliveries of all channels, and closes the connection. Closing alone counts as a failed delivery.
+    pub(crate) async fn requeue_and_close(mut self) {
+        for channel in self.channels.keys().copied().collect::<Vec<_>>() {
+            if self.cancel_and_requeue(channel).await.is_err() {
+                break;
+            }
+        }
+        self.close().await;
     }
 }

@@ -278,7 +278,7 @@ async fn run_once<R: Rules>(
         let upstream = status.track_request(Side::Source, open_upstream).await;
         Ok((upstream.map_err(|error| (Side::Source, error))?, destination))
     };
-    let (upstream, destination) = match context.stop.run_until_cancelled(opening).await {
+    let (upstream, destination) = match context.open(opening).await {
         None => return AttemptOutcome::Stopped,
         Some(Err((side, error))) => return AttemptOutcome::failed(None, side, &error),
         Some(Ok(opened)) => opened,

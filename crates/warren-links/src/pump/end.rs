@@ -1,6 +1,7 @@
 //! The operations that the pump needs from either end of a link, whichever protocol it speaks.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use warren_types::Message;
 
@@ -8,6 +9,16 @@ use crate::client::{ClientError, Connection, Event};
 
 /// The cause of a refusal by an AMQP 0-9-1 broker, whose `basic.nack` has no reason.
 const NACKED: &str = "the broker rejects messages; a queue is full or unavailable";
+
+/// How long a source may take to accept the return of its deliveries.
+const REQUEUE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Returns all unacknowledged deliveries before a link disconnects from its source. Closing the connection would count
+/// as a failed delivery, and a quorum queue drops a message after 20 of those.
+pub(crate) async fn requeue_all(source: &mut impl LinkEnd) {
+    // If this fails, closing the connection requeues them.
+    drop(tokio::time::timeout(REQUEUE_TIMEOUT, source.requeue()).await);
+}
 
 /// A connected source or destination.
 pub(crate) trait LinkEnd: Send {

@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use self::backoff::Backoff;
 use self::destination::Destination;
 pub(crate) use self::destination::Reopener;
-pub(crate) use self::end::{End, LinkEnd};
+pub(crate) use self::end::{End, LinkEnd, requeue_all};
 use self::intake::Intake;
 use self::outlet::Outlet;
 pub(crate) use self::rules::{Control, Returned, Rules, Unroutable};
@@ -53,6 +53,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a stopping link waits for outstanding confirms, and for its final acks to be sent to the source.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a stopping link continues to connect.
+const OPENING_GRACE: Duration = Duration::from_secs(1);
 
 /// When a message is acknowledged at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +98,19 @@ impl LinkContext {
     /// Whether the link is stopping because it was deleted, rather than because it is moving to another node.
     pub(crate) fn is_deleted(&self) -> bool {
         self.deleted.is_cancelled()
+    }
+
+    /// Opens the link's ends, or returns `None` if the link has to stop. The consumer may have started already, and
+    /// dropping its connection would count as a failed delivery, so the attempt gets a moment to finish.
+    pub(crate) async fn open<T>(&self, opening: impl Future<Output = T>) -> Option<T> {
+        if self.stop.is_cancelled() {
+            return None;
+        }
+        let mut opening = Box::pin(opening);
+        match self.stop.run_until_cancelled(&mut opening).await {
+            None => tokio::time::timeout(OPENING_GRACE, opening).await.ok(),
+            opened => opened,
+        }
     }
 }
 
@@ -165,7 +180,11 @@ pub(crate) async fn run<'a, R: Rules<E>, E: LinkEnd + 'a>(
     if !context.lease.is_valid() {
         return AttemptOutcome::Stopped;
     }
-    if matches!(exit, Ok(_) | Err((Side::Destination, _) | (Side::Source, ClientError::Cancelled))) {
+    // A request on another channel can fail while the consumer still has its deliveries.
+    if matches!(
+        exit,
+        Ok(_) | Err((Side::Destination, _) | (_, ClientError::Cancelled | ClientError::Channel { .. }))
+    ) {
         pump.requeue().await;
     }
     let Pump { intake, mut outlet, rules, .. } = pump;
@@ -173,7 +192,7 @@ pub(crate) async fn run<'a, R: Rules<E>, E: LinkEnd + 'a>(
     if exit == Ok(Exit::Finished) || (exit.is_ok() && context.is_deleted()) {
         source.end_subscription();
     }
-    if let Err((Side::Source, _)) = exit {
+    if matches!(exit, Err((Side::Source, _))) && !rules.is_source_temporary() {
         source.close().await;
         match await_acceptance(&mut outlet, rules, context).await {
             Ok(true) => {}
@@ -221,12 +240,16 @@ impl<'a, R: Rules<E>, E: LinkEnd + 'a> Pump<'a, R, E> {
     async fn run(&mut self, context: &mut LinkContext) -> Result<Exit, Failure> {
         let LinkContext { stop, changes, lease, .. } = context;
         let mut poll_at = Instant::now();
-        let mut drain_deadline = None;
+        let (mut drain_deadline, mut exit) = (None, None);
         loop {
             // If this process was paused, the lease may have expired, and another node may be running the
             // link.
             if !lease.is_valid() {
                 return Ok(Exit::Stopped);
+            }
+            if drain_deadline.is_none() && (exit.is_some() || stop.is_cancelled()) {
+                self.outlet.is_stopping = true;
+                drain_deadline = Some(Instant::now() + DRAIN_TIMEOUT);
             }
             self.outlet.process(self.rules).map_err(on_side(Side::Destination))?;
             self.process_deliveries().map_err(on_side(Side::Source))?;
@@ -240,7 +263,7 @@ impl<'a, R: Rules<E>, E: LinkEnd + 'a> Pump<'a, R, E> {
             }
             if drain_deadline.is_some_and(|deadline| !self.outlet.is_waiting() || deadline <= now) {
                 self.flush().await?;
-                return Ok(Exit::Stopped);
+                return Ok(exit.unwrap_or(Exit::Stopped));
             }
             if !self.outlet.is_stopping {
                 if poll_at <= now || is_drained && self.rules.is_paused() {
@@ -248,13 +271,14 @@ impl<'a, R: Rules<E>, E: LinkEnd + 'a> Pump<'a, R, E> {
                     let polling = self.rules.poll(&mut self.intake.end, is_idle);
                     let polled = self.status.track_request(Side::Source, polling).await;
                     if polled.map_err(on_side(Side::Source))? == Control::Finished {
-                        return Ok(Exit::Finished);
+                        // A message whose confirm is outstanding would be requeued, and arrive twice.
+                        exit = Some(Exit::Finished);
                     }
                     poll_at = Instant::now()
                         + if self.rules.needs_polling() { POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
                     continue;
                 }
-                if self.check_ends(now).await? {
+                if self.check_ends(now, stop).await? {
                     continue;
                 }
                 self.intake.resize(self.outlet.ledger.unsettled(), false);
@@ -269,10 +293,7 @@ impl<'a, R: Rules<E>, E: LinkEnd + 'a> Pump<'a, R, E> {
                 Ok(()) = changes.changed(), if drain_deadline.is_none() && follows_metadata => {
                     poll_at = poll_at.min(Instant::now() + POLL_INTERVAL_MIN);
                 }
-                () = stop.cancelled(), if drain_deadline.is_none() => {
-                    self.outlet.is_stopping = true;
-                    drain_deadline = Some(Instant::now() + DRAIN_TIMEOUT);
-                }
+                () = stop.cancelled(), if drain_deadline.is_none() => {}
             }
         }
     }
@@ -292,10 +313,12 @@ impl<'a, R: Rules<E>, E: LinkEnd + 'a> Pump<'a, R, E> {
     }
 
     /// Makes a request to one of the ends if any is due, and returns whether it did.
-    async fn check_ends(&mut self, now: Instant) -> Result<bool, Failure> {
+    async fn check_ends(&mut self, now: Instant, stop: &CancellationToken) -> Result<bool, Failure> {
         if self.outlet.repair_due().is_some_and(|due| due <= now) {
-            let repaired = self.intake.read_during(self.outlet.repair(self.rules)).await;
-            repaired.map_err(on_side(Side::Destination))?;
+            // A node that shuts down does not wait for the request's timeout, and would drop the source's connection.
+            let repairing = stop.run_until_cancelled(self.outlet.repair(self.rules));
+            let repaired = self.intake.read_during(repairing).await;
+            repaired.transpose().map_err(on_side(Side::Destination))?;
         } else if self.check_due().is_some_and(|due| due <= now) {
             let is_quiet = !std::mem::take(&mut self.has_delivered);
             let checking = self.rules.check_source(&mut self.intake.end, is_quiet);
@@ -345,13 +368,11 @@ impl<'a, R: Rules<E>, E: LinkEnd + 'a> Pump<'a, R, E> {
         flushed.unwrap_or(Err(ClientError::TimedOut(DRAIN_TIMEOUT.as_secs()))).map_err(on_side(Side::Source))
     }
 
-    /// Returns all unacknowledged messages to the source before the link disconnects. Closing the
-    /// connection would count as a failed delivery, and a quorum queue drops a message after 20 of those.
+    /// Acks the messages that the destination has accepted, and returns the others.
     async fn requeue(&mut self) {
         if self.mode != AckMode::NoAck {
             self.settle();
-            // If this fails, closing the connection requeues them.
-            drop(tokio::time::timeout(DRAIN_TIMEOUT, self.intake.end.requeue()).await);
+            requeue_all(&mut self.intake.end).await;
         }
     }
 }

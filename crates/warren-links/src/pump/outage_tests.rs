@@ -37,6 +37,14 @@ struct World {
     poison: Option<usize>,
     stored: Vec<usize>,
     connections: usize,
+    /// The number of deliveries that were unacknowledged when the source's connection ended.
+    failed_deliveries: usize,
+    /// The result of the link's next poll.
+    polled: Option<Result<Control, ClientError>>,
+    is_source_temporary: bool,
+    /// Whether the destination returns messages, and does not respond to the request that would repair it.
+    is_hanging: bool,
+    attempts: Vec<AttemptOutcome>,
 }
 
 impl World {
@@ -116,7 +124,11 @@ impl Broker {
                 return Err(ClientError::Channel { code: 406, text: "too large".to_owned() });
             }
             self.handled += 1;
-            self.events.push_back(if world.is_full {
+            if world.is_hanging {
+                let (text, message) = ("NO_ROUTE".to_owned(), Message::default());
+                self.events.push_back(Event::Returned { channel: 1, code: 312, text, message });
+            }
+            self.events.push_back(if world.is_full || world.is_hanging {
                 Event::Refused { channel: 1, number: self.handled, multiple: false }
             } else {
                 world.stored.push(number);
@@ -173,15 +185,21 @@ impl LinkEnd for Broker {
         world.ready.extend(world.unacked.extract_if(tags, |_, _| true).map(|(_, number)| number));
     }
 
-    async fn close(self) {
+    async fn close(self) {}
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
         if self.is_source {
-            self.world.lock().take_back();
-            self.world.lock().unread.clear();
+            let world = &mut *self.world.lock();
+            world.failed_deliveries += world.unacked.len();
+            world.take_back();
+            world.unread.clear();
         }
     }
 }
 
-struct PassThroughRules;
+struct PassThroughRules(Arc<Mutex<World>>);
 
 impl Rules<Broker> for PassThroughRules {
     fn forward(&mut self, delivery: &Delivery) -> Option<Message> {
@@ -189,12 +207,26 @@ impl Rules<Broker> for PassThroughRules {
     }
 
     async fn poll(&mut self, _: &mut Broker, _: bool) -> Result<Control, ClientError> {
-        Ok(Control::Continue)
+        self.0.lock().polled.take().unwrap_or(Ok(Control::Continue))
+    }
+
+    fn is_source_temporary(&self) -> bool {
+        self.0.lock().is_source_temporary
+    }
+
+    async fn repair_destination(&mut self, _: &mut Broker) -> Result<bool, ClientError> {
+        std::future::pending().await
     }
 }
 
-/// A link with a prefetch of 1,000, which connects again at once after each attempt.
+fn context() -> LinkContext {
+    let ((_, changes), (stop, deleted)) = (watch::channel(0), Default::default());
+    LinkContext { stop, changes, lease: Arc::new(Lease::for_test()), deleted, starts_slowly: false }
+}
+
+/// A link with a prefetch of 1,000, which connects again at once after each failure.
 struct Link {
+    stop: CancellationToken,
     world: Arc<Mutex<World>>,
     task: tokio::task::JoinHandle<()>,
 }
@@ -203,11 +235,9 @@ impl Link {
     fn start() -> Self {
         let shared = Arc::<Mutex<World>>::default();
         let world = Arc::clone(&shared);
+        let mut context = context();
+        let stop = context.stop.clone();
         let task = tokio::spawn(async move {
-            let (_sender, changes) = watch::channel(0);
-            let (stop, deleted) = Default::default();
-            let lease = Arc::new(Lease::for_test());
-            let mut context = LinkContext { stop, changes, lease, deleted, starts_slowly: false };
             let status = Status::new(Kind::Shovel, Map::new());
             let identity = Identity::of_migration("test".to_owned(), "/");
             while context.lease.is_valid() {
@@ -218,10 +248,16 @@ impl Link {
                 });
                 let ends =
                     Ends { source, window: Some(window), destination: Broker::new(&world, false), reopener };
-                run(ends, AckMode::OnConfirm, &mut PassThroughRules, &status, &mut context).await;
+                let mut rules = PassThroughRules(Arc::clone(&world));
+                let outcome = run(ends, AckMode::OnConfirm, &mut rules, &status, &mut context).await;
+                let has_failed = matches!(outcome, AttemptOutcome::Failed { .. });
+                world.lock().attempts.push(outcome);
+                if !has_failed {
+                    std::future::pending::<()>().await;
+                }
             }
         });
-        Self { world: shared, task }
+        Self { stop, world: shared, task }
     }
 
     /// Applies a change, and lets the link react to it.
@@ -324,5 +360,64 @@ async fn a_link_whose_deliveries_were_taken_back_consumes_again_only_when_the_de
         let world = link.after(|world| (world.is_down, world.is_full) = (false, false)).await;
         assert_moved(&world, 10);
         assert!(world.most_deliveries() == 2 && world.stored.len() <= 11, "{:?}", world.stored);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_end_of_an_attempt_during_any_stall_counts_as_a_failed_delivery() {
+    let stalls: [fn(&mut World); 4] = [
+        |world| world.is_down = true,
+        |world| world.is_full = true,
+        |world| world.poison = Some(0),
+        |world| world.is_hanging = true,
+    ];
+    let refused = ClientError::Channel { code: 404, text: "no exchange".to_owned() };
+    for (number, stall) in stalls.into_iter().enumerate() {
+        for polled in [None, Some(Ok(Control::Finished)), Some(Err(refused.clone()))] {
+            let (link, case) = (Link::start(), format!("{number} {polled:?}"));
+            stall(&mut link.world.lock());
+            assert_eq!(link.after(|world| world.publish(10, 10)).await.unacked.len(), 10, "{case}");
+            drop(link.after(|world| world.polled = polled).await);
+            link.stop.cancel();
+            let world = link.after(|_| {}).await;
+            assert_eq!((world.ready.len(), world.failed_deliveries), (10, 0), "{case}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_that_finishes_waits_for_its_confirms() {
+    let world = Arc::<Mutex<World>>::default();
+    let mut source = Broker::new(&world, true);
+    world.lock().publish(1, 10);
+    world.lock().prefetch = 1;
+    world.lock().polled = Some(Ok(Control::Finished));
+    assert!(source.step(true).unwrap());
+    let ends = Ends { source, window: None, destination: Broker::new(&world, false), reopener: None };
+    let (mut rules, status) = (PassThroughRules(Arc::clone(&world)), Status::new(Kind::Shovel, Map::new()));
+    let outcome = run(ends, AckMode::OnConfirm, &mut rules, &status, &mut context()).await;
+    assert!(matches!(outcome, AttemptOutcome::Finished));
+    assert_moved(&world.lock(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_with_a_temporary_queue_connects_again_while_its_destination_is_full() {
+    let link = Link::start();
+    link.world.lock().is_full = true;
+    link.world.lock().is_source_temporary = true;
+    drop(link.after(|world| world.publish(10, 10)).await);
+    let lost = ClientError::ConnectionLost("reset".to_owned());
+    assert_eq!(link.after(|world| world.polled = Some(Err(lost))).await.attempts.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_lets_a_link_finish_connecting_unless_that_takes_long() {
+    for (duration, expected) in [(TICK, Some(())), (A_WHILE, None)] {
+        let context = context();
+        let opening = async {
+            context.stop.cancel();
+            tokio::time::sleep(duration).await;
+        };
+        assert_eq!(context.open(opening).await, expected);
     }
 }

@@ -63,6 +63,12 @@ pub(crate) trait Rules<E = End>: Send {
         false
     }
 
+    /// Whether the source queue ends with the connection. The link then connects again without waiting for its
+    /// destination, because no queue collects messages meanwhile.
+    fn is_source_temporary(&self) -> bool {
+        false
+    }
+
     /// Called for each message that the destination has accepted.
     fn stored(&mut self, _message: &Message) {}
 

@@ -136,3 +136,17 @@ async fn a_link_that_does_not_reconnect_requeues_without_counting_failed_deliver
     link.source.read_to_end(&mut received).await.unwrap();
     assert!(received.ends_with(&expected), "{received:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_source_that_is_slow_to_cancel_the_consumer_still_gets_the_nack() {
+    let mut link = Link::start(AckMode::OnConfirm, &message(b"m")).await;
+    link.reason_after(0).await;
+    send(&mut link.destination, |out| push_method(out, 1, close_channel(403))).await;
+
+    let mut expected = BytesMut::new();
+    encode_nack(CHANNEL, 0, true, true, &mut expected);
+    push_method(&mut expected, 0, warren_amqp::client::calls::close());
+    let mut received = Vec::new();
+    link.source.read_to_end(&mut received).await.unwrap();
+    assert!(received.windows(expected.len()).any(|frames| frames == &expected[..]), "{received:?}");
+}

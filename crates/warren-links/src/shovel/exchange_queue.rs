@@ -175,6 +175,11 @@ impl<'a> ExchangeQueue<'a> {
         Ok((channel, ready))
     }
 
+    /// Whether only an exclusive queue is bound.
+    pub(super) fn is_temporary(&self) -> bool {
+        matches!(self.state, State::Exclusive | State::AwaitingUpgrade)
+    }
+
     /// Whether the shovel has yet to switch to the durable queue, and needs [`Self::poll`].
     pub(super) fn needs_polling(&self) -> bool {
         !matches!(self.state, State::Durable | State::Exclusive)

@@ -217,7 +217,7 @@ impl Shovel {
         status.set_starting();
         let definition = &self.definition;
         let opening = self.open(cluster, status, count, position);
-        let (source, destination, destination_uri) = match context.stop.run_until_cancelled(opening).await {
+        let (source, destination, destination_uri) = match context.open(opening).await {
             None => return Some(AttemptOutcome::Stopped),
             Some(Err((side, error))) => return Some(AttemptOutcome::failed(None, side, &error)),
             Some(Ok(opened)) => opened,

@@ -23,8 +23,8 @@ pub(super) async fn of_remote_source(shovel: &Shovel, cluster: &Cluster) -> Resu
     }
     let (mut connection, _) = cluster.connect(&definition.source_uris, identity).await?;
     let counted = count(&mut connection, queue).await;
-    // This also returns the message that the count may have taken.
-    connection.close().await;
+    // The count may have taken a message.
+    connection.requeue_and_close().await;
     match counted {
         Err(error) if matches!(error.code(), Some(NOT_FOUND | NOT_IMPLEMENTED)) => Ok(None),
         counted => counted.map(Some),

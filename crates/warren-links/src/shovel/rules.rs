@@ -217,6 +217,10 @@ impl Rules<ShovelEnd> for ShovelRules<'_> {
         self.count.remaining()
     }
 
+    fn is_source_temporary(&self) -> bool {
+        self.exchange_queue.as_ref().is_some_and(ExchangeQueue::is_temporary)
+    }
+
     fn stored(&mut self, message: &Message) {
         self.count.moved(message);
         if let Some((_, routing)) = &mut self.parking {

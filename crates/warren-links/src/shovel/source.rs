@@ -14,7 +14,7 @@ use super::protocol::{Protocol, ShovelEnd};
 use super::{Shovel, queue_length};
 use crate::client::{ClientError, Consume};
 use crate::cluster::Cluster;
-use crate::pump::{AckMode, End, LinkEnd as _, Window};
+use crate::pump::{AckMode, End, LinkEnd as _, Window, requeue_all};
 use crate::uri::AmqpUri;
 
 /// A source that is ready to deliver.
@@ -63,8 +63,12 @@ async fn start<'a>(
     }
     let mut source = opened?;
     // A shovel that has nothing left to move has no consumer.
-    if count.remaining() != Some(0) {
-        Box::pin(position.start(&mut source.end, &probe, missing)).await?;
+    if count.remaining() != Some(0)
+        && let Err(error) = Box::pin(position.start(&mut source.end, &probe, missing)).await
+    {
+        requeue_all(&mut source.end).await;
+        source.end.close().await;
+        return Err(error);
     }
     Ok(source)
 }

@@ -43,19 +43,24 @@ pub(crate) fn preserves_amqp10(
     auto_delete: bool,
     settings: &QueueSettings,
 ) -> bool {
-    let mut numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or_default());
-    let version = (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default());
-    // Before 4.3, a release counts towards a quorum queue's delivery limit.
-    version >= (4, if settings.is_quorum { 3 } else { 0 })
+    requeues_in_place(version, settings)
         && !auto_delete
         && !settings.single_active_consumer
-        && settings.delayed_retry.is_none_or(|retry| retry.scope == RetryScope::Failed)
         && settings.message_ttl_ms.is_none_or(|ttl_ms| ttl_ms >= view::TTL_MIN_MS)
         && settings.max_length != Some(0)
         && settings.delivery_rate.is_none()
         && settings.grouping.is_none()
         // These messages are only ever delivered with MQTT.
         && !queue.starts_with("mqtt-subscription-")
+}
+
+/// Whether a requeued message keeps its place in the old queue, and does not count as a failed delivery.
+pub(super) fn requeues_in_place(version: &str, settings: &QueueSettings) -> bool {
+    let mut numbers = version.split('.').map(|number| number.parse::<u32>().unwrap_or_default());
+    let version = (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default());
+    // Before 4.3, a requeue counts towards a quorum queue's delivery limit.
+    version >= (4, if settings.is_quorum { 3 } else { 0 })
+        && settings.delayed_retry.is_none_or(|retry| retry.scope == RetryScope::Failed)
 }
 
 /// The AMQP 1.0 consumer of a link.

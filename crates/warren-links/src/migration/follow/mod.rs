@@ -18,7 +18,7 @@ use warren_broker::{BacklogQueue, LinkedQueue};
 use self::count::OldCount;
 use super::counter::Counter;
 use super::demand::{DeletionPolicy, Demand, FetchMode};
-use super::dual::{DualReader, preserves_amqp10};
+use super::dual::{DualReader, preserves_amqp10, requeues_in_place};
 use super::old_queue::{self, CHECK_INTERVAL_MIN};
 use super::transfer::Transfer;
 use super::{MIGRATION_PARAMETER, Migration, Mode, QueueLink, RECONNECT_DELAY, wait_for_local_queue};
@@ -134,6 +134,7 @@ async fn connect_and_follow(
     let settings = &local.unsuspended_settings(spec);
     let reads_both = !old_broker.keeps_amqp10()
         && preserves_amqp10(&old_broker.version, &spec.name, spec.auto_delete, settings);
+    let requeues = settings.delivery_limit.is_some() && requeues_in_place(&old_broker.version, settings);
     let identity = Identity::of_migration(link.name(), &link.vhost);
     let dual = DualReader::new(
         cluster,
@@ -178,7 +179,11 @@ async fn connect_and_follow(
             let _timed_out = tokio::time::timeout(STOP_TIMEOUT, follower.flush()).await;
         }
         follower.dual.detach().await;
-        follower.old_broker.close().await;
+        if requeues && !matches!(result, Err(LinkError::OldBroker(_))) {
+            follower.old_broker.requeue_and_close().await;
+        } else {
+            follower.old_broker.close().await;
+        }
     }
     result
 }
