@@ -9,6 +9,8 @@ use warren_broker::admin::{Admin, ParameterRecord};
 use warren_broker::interfaces::held_links::HeldLinks;
 use warren_broker::interfaces::links::Owner;
 
+use crate::claim::Claim;
+use crate::cleanup;
 use crate::cluster::{Cluster, Identity};
 use crate::federation::definition::UPSTREAM;
 use crate::federation::{self, FederationLink};
@@ -47,6 +49,8 @@ enum LinkSpec {
     Retained(RetainedLink),
     /// A link of a restored cluster, which connects to nothing until it is released.
     Held(Box<DesiredLink>),
+    /// A link that has ended, and still has a queue on its source.
+    Cleanup(Id),
 }
 
 /// Returns all links that the definitions require.
@@ -119,6 +123,16 @@ fn fingerprint(value: impl std::hash::Hash) -> u64 {
 }
 
 impl DesiredLink {
+    /// Returns the task that takes the place of an ended link until its queue is unbound.
+    pub(crate) fn cleanup(link: Id) -> Self {
+        Self { fingerprint: fingerprint(&link), owner: Some(Owner::Operator), spec: LinkSpec::Cleanup(link) }
+    }
+
+    /// Whether the link has ended. Operators do not see it any more.
+    pub(crate) fn has_ended(&self) -> bool {
+        matches!(self.spec, LinkSpec::Cleanup(_))
+    }
+
     /// Returns the link, or a placeholder if it is held.
     fn unless_held(self, held: &HeldLinks) -> Self {
         let is_held = match &self.spec {
@@ -127,7 +141,7 @@ impl DesiredLink {
             LinkSpec::Migration(_) | LinkSpec::Stream(_) | LinkSpec::Replies(_) | LinkSpec::Retained(_) => {
                 held.has_migration()
             }
-            LinkSpec::Held(_) => false,
+            LinkSpec::Held(_) | LinkSpec::Cleanup(_) => false,
         };
         if !is_held {
             return self;
@@ -146,6 +160,7 @@ impl DesiredLink {
             LinkSpec::Replies(reply_link) => &reply_link.vhost,
             LinkSpec::Retained(link) => &link.vhost,
             LinkSpec::Held(link) => link.vhost(),
+            LinkSpec::Cleanup(_) => "",
         }
     }
 
@@ -162,6 +177,7 @@ impl DesiredLink {
             LinkSpec::Replies(_) => Status::new(Kind::Replies, Map::new()),
             LinkSpec::Retained(link) => Status::new(Kind::Retained, link.static_fields()),
             LinkSpec::Held(link) => link.status().held(),
+            LinkSpec::Cleanup(_) => Status::new(Kind::Shovel, Map::new()),
         }
     }
 
@@ -182,11 +198,23 @@ impl DesiredLink {
                 let identity =
                     Identity { owner, name: format!("Shovel {name}"), vhost: DEFAULT_VHOST.to_owned() };
                 let id = parameter_id(shovel::COMPONENT, &vhost, &name);
-                Shovel { id, generation, identity, vhost, name, value, definition }
-                    .run(&cluster, &status, context)
-                    .await;
+                let shovel = Shovel { id, generation, identity, vhost, name, value, definition };
+                let run = |context| shovel.run(&cluster, &status, context);
+                with_cleanup(&shovel.id, shovel.claims(&cluster), &cluster, context, run).await;
             }
-            LinkSpec::FederationLink(link) => link.run(owner, &cluster, &status, context).await,
+            LinkSpec::FederationLink(link) => {
+                let identity = link.identity(owner);
+                let run = |context| link.run(&identity, &cluster, &status, context);
+                let needed = link.claims(&identity, &cluster);
+                if needed.is_empty() || link.upstream.keeps_resources {
+                    run(context).await;
+                } else {
+                    with_cleanup(&link.id(), needed, &cluster, context, run).await;
+                }
+            }
+            LinkSpec::Cleanup(link) => {
+                context.stop.run_until_cancelled(Box::pin(cleanup::run(&link, &[], &cluster))).await;
+            }
             LinkSpec::Migration(queue_link) => queue_link.run(&cluster, &status, context).await,
             LinkSpec::Stream(stream_link) => stream_link.run(&cluster, &status, context).await,
             LinkSpec::Replies(reply_link) => reply_link.run(&cluster, &status, context).await,
@@ -196,5 +224,23 @@ impl DesiredLink {
                 context.stop.cancelled().await;
             }
         }
+    }
+}
+
+/// Runs a link that needs the queues of `needed`, and removes its others from their sources.
+async fn with_cleanup<F: Future<Output = ()>>(
+    link: &Id,
+    needed: Vec<Claim>,
+    cluster: &Cluster,
+    context: LinkContext,
+    run: impl FnOnce(LinkContext) -> F,
+) {
+    let (deleted, lease) = (context.deleted.clone(), Arc::clone(&context.lease));
+    tokio::select! {
+        () = Box::pin(run(context)) => {}
+        never = Box::pin(cleanup::run(link, &needed, cluster)) => match never {},
+    }
+    if deleted.is_cancelled() && lease.is_valid() {
+        Box::pin(cleanup::run_once(link, cluster)).await;
     }
 }

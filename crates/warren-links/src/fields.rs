@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use crate::json::{term, text_term};
-use crate::uri::{AmqpUri, UriError, without_credentials};
+use crate::uri::{AmqpUri, Secret, UriError, without_credentials};
 
 /// The required type of a field's value.
 #[derive(Clone, Copy)]
@@ -130,10 +130,14 @@ pub(crate) fn uris(object: &Map<String, Value>, key: &str) -> Vec<AmqpUri> {
 
 /// Like [`uris`], with the parser of a given protocol.
 pub(crate) fn parse_uris(object: &Map<String, Value>, key: &str, parse: UriParser) -> Vec<AmqpUri> {
-    let texts = match object.get(key) {
-        Some(Value::Array(uris)) => uris.iter().filter_map(Value::as_str).collect(),
-        Some(uri) => uri.as_str().into_iter().collect::<Vec<_>>(),
+    uri_texts(object, key).iter().filter_map(|uri| parse(uri.reveal()).ok()).collect()
+}
+
+/// Returns the URIs under `key` as they were written.
+pub(crate) fn uri_texts(object: &Map<String, Value>, key: &str) -> Vec<Secret> {
+    match object.get(key) {
+        Some(Value::Array(uris)) => uris.iter().filter_map(Value::as_str).map(Secret::new).collect(),
+        Some(uri) => uri.as_str().into_iter().map(Secret::new).collect(),
         None => Vec::new(),
-    };
-    texts.into_iter().filter_map(|uri| parse(uri).ok()).collect()
+    }
 }

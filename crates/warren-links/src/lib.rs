@@ -6,9 +6,12 @@
 //! - `desired` derives the links from the definitions, `assign` distributes them over the nodes, `records` is
 //!   their replicated state, and `lease` keeps two nodes from running the same link.
 //! - `shovel`, `federation` and `pump` move the messages.
+//! - `remote_queue` manages the queue that a link binds on its source, `claim` is its record, and `cleanup` removes it.
 
 mod amqp10;
 mod assign;
+mod claim;
+mod cleanup;
 pub mod client;
 mod cluster;
 mod desired;

@@ -83,8 +83,7 @@ impl LinkAdmin for LinkOperations {
         if has_queues || Records::read(&parameters).assignments.contains_key(&id) {
             admin.set_parameter(records::generation(&id, admin.revision())).await?;
         }
-        // An existing record has the deleted shovel's binding, which the new one may have to remove.
-        let queue = shovel::initial_record(&id);
+        let queue = records::queue(&id);
         if has_queues && admin.global_parameter(&queue.name).is_none() {
             admin.set_parameter(queue).await?;
         }

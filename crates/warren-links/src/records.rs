@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use warren_broker::admin::ParameterRecord;
@@ -12,7 +13,7 @@ use warren_broker::interfaces::links::{Owner, RECORD_PREFIX};
 use warren_types::NodeId;
 
 /// Identifies a link, or a parameter that defines links, in records.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Id(String);
 
 impl Id {
@@ -84,8 +85,6 @@ pub(crate) struct Records {
     pub(crate) restarts: BTreeMap<Id, String>,
     /// Distinguishes a shovel from a deleted one with the same name.
     pub(crate) generations: BTreeMap<Id, u64>,
-    /// The name that the cluster had when a link first declared its queue on the source.
-    pub(crate) cluster_names: BTreeMap<Id, String>,
 }
 
 /// The record kinds, as they appear in parameter names.
@@ -98,6 +97,8 @@ const POSITION: &str = "position";
 const GENERATION: &str = "generation";
 const COUNT: &str = "count";
 const QUEUE: &str = "queue";
+/// A link can have several claims, so a key follows this prefix.
+const CLAIM: &str = "claim-";
 
 fn record(kind: &str, id: &Id, value: &Value) -> ParameterRecord {
     let Id(id) = id;
@@ -111,11 +112,15 @@ fn record(kind: &str, id: &Id, value: &Value) -> ParameterRecord {
 
 /// Builds the record of a parameter's owner.
 pub(crate) fn owner(parameter: &Id, owner: &Owner) -> ParameterRecord {
-    let value = match owner {
+    record(OWNER, parameter, &owner_value(owner))
+}
+
+/// Encodes an owner for [`read_owner`].
+pub(crate) fn owner_value(owner: &Owner) -> Value {
+    match owner {
         Owner::Operator | Owner::User(_) => json!(owner.name()),
         Owner::Delegated(delegation) => json!(**delegation),
-    };
-    record(OWNER, parameter, &value)
+    }
 }
 
 /// A change to a record.
@@ -156,7 +161,7 @@ pub(crate) fn bind_owner(
 }
 
 /// Returns `None` for a record that this release cannot read, so that the link does not run.
-fn read_owner(value: &Value) -> Option<Owner> {
+pub(crate) fn read_owner(value: &Value) -> Option<Owner> {
     Some(match value.as_str() {
         Some("") => Owner::Operator,
         Some(user) => Owner::User(user.to_owned()),
@@ -200,9 +205,19 @@ pub(crate) fn count(link: &Id, value: &Value) -> ParameterRecord {
     record(COUNT, link, value)
 }
 
-/// Builds the record of the queue through which a shovel reads an exchange.
-pub(crate) fn queue(link: &Id, value: &Value) -> ParameterRecord {
-    record(QUEUE, link, value)
+/// Builds the record that marks a shovel which needs a durable queue to read an exchange. An older shovel has none.
+pub(crate) fn queue(link: &Id) -> ParameterRecord {
+    record(QUEUE, link, &json!(true))
+}
+
+/// Builds the record of a queue that a link has bound on its source.
+pub(crate) fn claim(link: &Id, key: &Id, value: &Value) -> ParameterRecord {
+    record(&format!("{CLAIM}{key}"), link, value)
+}
+
+/// Returns the link that has made a claim, or `None` for any other parameter.
+pub(crate) fn claimant(parameter: &ParameterRecord) -> Option<Id> {
+    kind_and_id(parameter).filter(|(kind, _)| kind.starts_with(CLAIM)).map(|(_, id)| id)
 }
 
 /// Returns the names of the records that do not belong to any of the given links or parameters.
@@ -234,7 +249,6 @@ impl Records {
             match kind {
                 OWNER => records.owners.extend(read_owner(&value).map(|owner| (id, owner))),
                 RESTART => drop(records.restarts.insert(id, string())),
-                CLUSTER => drop(records.cluster_names.insert(id, string())),
                 GENERATION => drop(records.generations.insert(id, value.as_u64().unwrap_or_default())),
                 RUNNER => {
                     let has_stopped = value.get("left").and_then(Value::as_bool).unwrap_or_default();

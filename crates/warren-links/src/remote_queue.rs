@@ -1,19 +1,20 @@
 //! The durable queue that a link declares on its source to receive an exchange's messages. Shovels and federation name it
 //! after this cluster, and keep it when they end with messages in it.
 
+use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;
 
-use warren_broker::admin::RESTORED_AS;
+use warren_broker::admin::{AdminError, RESTORED_AS};
+use warren_broker::interfaces::links::Owner;
 
-use crate::client::{ClientError, Connection, NOT_FOUND, NOT_IMPLEMENTED, PRECONDITION_FAILED};
+use crate::claim::{Claim, Feed};
+use crate::client::{
+    ClientError, Connection, NOT_FOUND, NOT_IMPLEMENTED, PRECONDITION_FAILED, QueueDeclare, RESOURCE_LOCKED,
+};
 use crate::cluster::{Cluster, Identity};
-use crate::records::{self, Id, Records};
+use crate::records::{self, Id};
 use crate::uri::AmqpUri;
 
-/// The argument that marks an exchange or queue as internal to a link. Such objects are never federated.
-pub(crate) const PURPOSE_ARGUMENT: &str = "x-internal-purpose";
-/// How long a link that has ended may take to remove its objects from the source.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often, and at which interval, a deletion is tried while the broker applies the link's last acks.
 const DELETE_ATTEMPTS: usize = 5;
 const DELETE_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -25,10 +26,8 @@ pub(crate) async fn pin_cluster_name(link: &Id, cluster: &Cluster) -> Result<Str
         return Ok(name);
     }
     let name = cluster.admin.cluster_identity();
-    match cluster.admin.set_parameter(records::cluster_name(link, &name)).await {
-        Ok(_) => Ok(name),
-        Err(error) => Err(ClientError::Protocol(format!("failed to record the link's queue name: {error}"))),
-    }
+    cluster.admin.set_parameter(records::cluster_name(link, &name)).await.map_err(not_recorded)?;
+    Ok(name)
 }
 
 /// Returns the name that [`pin_cluster_name`] has recorded, or would record.
@@ -37,55 +36,147 @@ pub(crate) fn cluster_name(link: &Id, cluster: &Cluster) -> String {
 }
 
 fn recorded_cluster_name(link: &Id, cluster: &Cluster) -> Option<String> {
-    Records::read(&cluster.admin.parameters()).cluster_names.remove(link)
+    serde_json::from_str(&cluster.admin.global_parameter(&records::cluster_name(link, "").name)?).ok()
+}
+
+/// Identifies the restore that created this cluster, if any.
+pub(crate) fn restored_as(cluster: &Cluster) -> Option<String> {
+    cluster.admin.global_parameter(RESTORED_AS).map(|restore| restore.trim_matches('"').to_owned())
 }
 
 /// Makes the name of a restored cluster differ from that of its original, which may still consume from its queues.
 pub(crate) fn distinct_name(name: String, cluster: &Cluster) -> String {
-    match cluster.admin.global_parameter(RESTORED_AS) {
-        Some(restore) => format!("{name}-restored-{}", restore.trim_matches('"')),
+    match restored_as(cluster) {
+        Some(restore) => format!("{name}-restored-{restore}"),
         None => name,
     }
 }
 
-/// Unbinds the queue of a link that has ended, and deletes it if it is empty.
-pub(crate) async fn retire(cluster: &Cluster, uris: &[AmqpUri], identity: &Identity, unbind: impl Unbind) {
-    let retiring = async {
-        let (mut connection, uri) = cluster.connect(uris, identity).await?;
-        let channel = connection.open_channel().await?;
-        let queue = unbind.unbind(&mut connection, channel, uri).await?;
-        let is_deleted = match delete_if_empty(&mut connection, channel, &queue).await {
-            Err(error) if error.code() == Some(NOT_IMPLEMENTED) => {
-                (connection, _) = cluster.connect(std::slice::from_ref(uri), identity).await?;
-                delete_quorum_queue_if_empty(&mut connection, &queue).await?
-            }
-            deleted => deleted?,
-        };
-        connection.close().await;
-        Ok((!is_deleted).then_some(queue))
-    };
-    let timed_out = Err(ClientError::TimedOut(CLEANUP_TIMEOUT.as_secs()));
-    let link = &identity.name;
-    match tokio::time::timeout(CLEANUP_TIMEOUT, Box::pin(retiring)).await.unwrap_or(timed_out) {
-        Ok(None) => {}
-        Ok(Some(queue)) => {
-            tracing::warn!(%link, %queue, "link has ended; its queue on the source is unbound, and kept because it is not empty");
-        }
-        Err(error) => {
-            tracing::warn!(%link, %error, "failed to remove an ended link's queue from the source; it may still receive messages");
-        }
+/// Returns the stored version of a claim, which may have another login.
+pub(crate) fn recorded(claim: &Claim, cluster: &Cluster) -> Option<Claim> {
+    serde_json::from_str(&cluster.admin.global_parameter(&claim.record().name)?).ok()
+}
+
+/// Stores a claim. The link must be connected to its source, and binds the queue afterwards.
+pub(crate) async fn record(claim: &Claim, cluster: &Cluster) -> Result<(), ClientError> {
+    let record = claim.record();
+    if cluster.admin.global_parameter(&record.name).as_ref() != Some(&record.value) {
+        cluster.admin.set_parameter(record).await.map_err(not_recorded)?;
+    }
+    Ok(())
+}
+
+/// Removes a claim, and leaves its queue as it is.
+pub(crate) async fn forget(claim: &Claim, cluster: &Cluster) -> Result<(), ClientError> {
+    match cluster.admin.clear_parameter(None, "", &claim.record().name).await {
+        Ok(()) | Err(AdminError::NotFound) => Ok(()),
+        Err(error) => Err(not_recorded(error)),
     }
 }
 
-/// Removes the bindings of one kind of link.
-pub(crate) trait Unbind: Send {
-    /// Returns the name of the queue on the broker at `uri`.
-    fn unbind(
-        self,
-        connection: &mut Connection,
-        channel: u16,
-        uri: &AmqpUri,
-    ) -> impl Future<Output = Result<String, ClientError>> + Send;
+fn not_recorded(error: AdminError) -> ClientError {
+    ClientError::Protocol(format!("failed to record the link's queue: {error}"))
+}
+
+/// Unbinds a queue that no link needs, and deletes it if it is empty.
+pub(crate) async fn retire(claim: &Claim, cluster: &Cluster) -> Result<(), ClientError> {
+    let Some(mut connection) = connect(claim, cluster).await? else { return Ok(()) };
+    let queue = &claim.queue;
+    let retiring = async {
+        let channel = connection.open_channel().await?;
+        let channel = remove_feed(&mut connection, channel, claim).await?;
+        delete_if_empty(&mut connection, channel, queue).await
+    };
+    let mut deleted = retiring.await;
+    if deleted.as_ref().is_err_and(|error| error.code() == Some(NOT_IMPLEMENTED)) {
+        let Some(next) = connect(claim, cluster).await? else { return Ok(()) };
+        connection = next;
+        deleted = delete_quorum_queue_if_empty(&mut connection, queue).await;
+    }
+    connection.close().await;
+    if !deleted? {
+        tracing::warn!(%queue, "a link's former queue on its source is unbound, and kept because it is not empty");
+    }
+    Ok(())
+}
+
+/// Removes the previous feed of a queue that a link still needs.
+pub(crate) async fn unbind(claim: &Claim, cluster: &Cluster) -> Result<(), ClientError> {
+    let Some(mut connection) = connect(claim, cluster).await? else { return Ok(()) };
+    let unbinding = async {
+        let channel = connection.open_channel().await?;
+        remove_feed(&mut connection, channel, claim).await
+    };
+    let unbound = unbinding.await;
+    connection.close().await;
+    unbound.map(drop)
+}
+
+/// Stops messages from reaching the claim's queue in the way that it describes. Returns an open channel.
+pub(crate) async fn remove_feed(
+    connection: &mut Connection,
+    mut channel: u16,
+    Claim { queue, feed, .. }: &Claim,
+) -> Result<u16, ClientError> {
+    match feed {
+        Feed::Binding { exchange, key } => match connection.unbind_queue(channel, queue, exchange, key).await
+        {
+            Err(error) if error.is_channel_error(NOT_FOUND) => channel = connection.open_channel().await?,
+            unbound => unbound?,
+        },
+        Feed::InternalExchanges => {
+            for suffix in ["A", "B"] {
+                connection.delete_exchange(channel, &format!("{queue} {suffix}")).await?;
+            }
+        }
+    }
+    Ok(channel)
+}
+
+/// Whether two claims with different addresses lead to the same virtual host. Neither addresses nor cluster names show
+/// that, but only one connection to a virtual host can declare an exclusive queue.
+pub(crate) async fn is_same_broker(
+    one: &Claim,
+    other: &Claim,
+    cluster: &Cluster,
+) -> Result<bool, ClientError> {
+    // A link's permissions cover the prefix of its queue's name.
+    let prefix = one.queue.split_inclusive(' ').next().unwrap_or_default();
+    let name = format!("{prefix}probe {:016x}", RandomState::new().build_hasher().finish());
+    let (mut connections, mut declared) = (Vec::new(), Ok(()));
+    for claim in [one, other] {
+        let Some(mut connection) = connect(claim, cluster).await? else { break };
+        let channel = connection.open_channel().await?;
+        let declare = QueueDeclare { name: name.clone(), exclusive: true, ..QueueDeclare::default() };
+        declared = declared.and(connection.declare_queue(channel, declare).await.map(drop));
+        connections.push(connection);
+    }
+    for connection in connections {
+        connection.close().await;
+    }
+    match declared {
+        Err(error) if error.is_channel_error(RESOURCE_LOCKED) => Ok(true),
+        declared => declared.map(|()| false),
+    }
+}
+
+/// Connects to a claim's source. Returns `None` if that was a virtual host of this cluster, and has been deleted.
+async fn connect(claim: &Claim, cluster: &Cluster) -> Result<Option<Connection>, ClientError> {
+    let local_vhost = claim.local_vhost();
+    if local_vhost.as_ref().is_some_and(|vhost| !cluster.admin.vhosts().contains(vhost)) {
+        return Ok(None);
+    }
+    let identity =
+        claim.identity().ok_or_else(|| ClientError::Login("the link's owner is unknown".to_owned()))?;
+    let connected = cluster.connect(&claim.uris(), &identity).await.map(|(connection, _)| connection);
+    match (connected, local_vhost) {
+        // The owner was deleted or has lost access, and its queue would fill this cluster's disks.
+        (Err(ClientError::Login(_)), Some(vhost)) => {
+            let operator = Identity { owner: Owner::Operator, name: identity.name, vhost };
+            cluster.connect_local(&AmqpUri::local(), &operator, false).await.map(Some)
+        }
+        (connected, _) => connected.map(Some),
+    }
 }
 
 /// Returns whether the queue is gone.

@@ -212,7 +212,7 @@ impl Supervisor {
         let own_assignment =
             |link: &Id| records.assignments.get(link).filter(|assignment| assignment.node == this);
         for (id, running) in &self.running {
-            if !desired.contains_key(id) {
+            if desired.get(id).is_none_or(DesiredLink::has_ended) {
                 running.deleted.cancel();
             }
             let is_same = desired.get(id).is_some_and(|link| link.fingerprint == running.fingerprint)
@@ -269,12 +269,14 @@ impl Supervisor {
             deleted: deleted.clone(),
             starts_slowly: false,
         };
-        let fingerprint = link.fingerprint;
+        let (fingerprint, has_ended) = (link.fingerprint, link.has_ended());
         let future = link.run(self.cluster.clone(), Arc::clone(&status), context);
         let lease = self.lease.token();
         let Some(task) = self.period.spawn(lease.clone().run_until_cancelled_owned(future)) else { return };
         let reported = ReportedLink { status, task: task.abort_handle(), revision: self.metadata.revision };
-        self.statuses.lock().insert(id.clone(), reported);
+        if !has_ended {
+            self.statuses.lock().insert(id.clone(), reported);
+        }
         self.running.insert(id, RunningLink { task, stop, deleted, lease, fingerprint, token });
     }
 
@@ -402,7 +404,10 @@ impl LinkMetadata {
         let revision = admin.revision();
         let parameters = admin.parameters();
         let records = Records::read(&parameters);
-        let desired = desired_links(admin, &parameters, &records);
+        let mut desired = desired_links(admin, &parameters, &records);
+        for link in parameters.iter().filter_map(records::claimant) {
+            desired.entry(link.clone()).or_insert_with(|| DesiredLink::cleanup(link));
+        }
         let parameter_ids = parameters.iter().filter_map(records::owner_ids).flatten();
         let stale = records::stale(&parameters, &desired.keys().cloned().collect(), &parameter_ids.collect());
         Self { revision, records, desired, stale }

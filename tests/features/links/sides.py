@@ -31,6 +31,13 @@ class Side:
         client.confirm_channel(1)
         return client
 
+    def add_user(self, name: str, pattern: str = ".*") -> str:
+        """Adds a user with all permissions on the matching names, and returns the user's URI."""
+        assert self.http("PUT", f"/users/{name}", {"password": "p", "tags": ""})[0] == 201
+        allowed = dict.fromkeys(("configure", "write", "read"), pattern)
+        assert self.http("PUT", f"/permissions/%2F/{name}", allowed)[0] == 201
+        return self.uri.replace("guest:guest", f"{name}:p")
+
     def fill(self, queue, *bodies, exchange="", **options):
         client = self.connect()
         client.publish_confirmed(1, exchange, queue, *bodies, **options)

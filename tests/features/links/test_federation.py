@@ -125,6 +125,30 @@ def test_an_ended_link_keeps_its_backlog_and_resumes_it(here, there, federated, 
     eventually(lambda: not upstream_queues(), "the empty queue is deleted")
 
 
+def test_a_link_that_ends_while_its_upstream_refuses_it_unbinds_later(here, there, federated, name):
+    exchange(here, name)
+    bind(here, name, name, "#")
+    federated(there.add_user(name), "exchanges")
+    runs(here, name)
+    assert there.http("DELETE", f"/users/{name}")[0] == 204
+    eventually(lambda: "login refused" in links(here, name)[0].get("error", ""), "the link is down")
+    delete(here, name)
+    eventually(lambda: not links(here, name), "the link has ended")
+    assert bindings(there, name) == ["#"]
+    there.add_user(name)
+    eventually(lambda: bindings(there, name) == [], "the queue is unbound", 60)
+    assert there.http("DELETE", f"/users/{name}")[0] == 204
+
+
+def test_a_link_unbinds_its_queue_when_the_upstream_points_to_another_broker(here, there, federated, name):
+    exchange(here, name)
+    bind(here, name, name, "#")
+    federated(there.uri, "exchanges")
+    eventually(lambda: bindings(there, name) == ["#"], "the queue is bound")
+    federated(here.uri, "exchanges")
+    eventually(lambda: bindings(there, name) == [], "the former upstream's queue is unbound")
+
+
 def test_a_link_that_is_down_misses_nothing_and_restarts_alone(here, there, federated, name):
     exchange(here, name)
     bind(here, name, name, "#")

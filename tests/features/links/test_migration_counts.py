@@ -17,6 +17,7 @@ from .test_migration import migrate, place
 pytestmark = pytest.mark.parametrize("old", ["warren"], indirect=True)
 
 DECLARE_OK = struct.pack(">HH", 50, 11)
+REQUEUE_ALL = struct.pack(">HHQB", 60, 120, 0, 0b11)
 EXCHANGE = {"vhost": "/", "name": "later", "type": "x-delayed-message"}
 
 
@@ -59,6 +60,30 @@ def test_a_false_count_of_zero_releases_no_newer_message(binary, old, new, name,
         client.close()
 
 
+def test_a_stopping_link_requeues_before_it_disconnects(binary, old, new, name):
+    class Recorder(Relay):
+        sent = b""
+
+        def copy(self, source, destination):
+            if source.getpeername() == self.target:
+                return super().copy(source, destination)
+            with contextlib.suppress(OSError):
+                while data := source.recv(65536):
+                    self.sent += data
+                    destination.sendall(data)
+            return None
+
+    old.declare(name, **{"x-queue-type": "quorum"})
+    old.fill(name, b"old")
+    with contextlib.closing(Recorder(old.cluster.nodes[0].address)) as relay:
+        migrate(new, binary, "start", f"amqp://guest:guest@127.0.0.1:{relay.port}", *place(old)[1:])
+        client = new.connect()
+        client.consume(1, name, no_ack=True)
+        client.deliveries(1, 1)
+        assert new.cluster.nodes[0].stop() == 0
+        assert REQUEUE_ALL in relay.sent
+
+
 def test_a_true_count_of_zero_releases_messages_without_a_consumer(binary, old, new, name):
     old.declare(name, **{"x-queue-type": "quorum"})
     migrate(new, binary, "start", *place(old))
@@ -68,7 +93,8 @@ def test_a_true_count_of_zero_releases_messages_without_a_consumer(binary, old, 
 
 def test_a_shovel_moves_the_length_of_a_queue_that_reports_zero(old, new, name):
     bodies = [str(number).encode() for number in range(20)]
-    old.declare(name, **{"x-queue-type": "quorum"})
+    # The message that proves the count must return without a failed delivery.
+    old.declare(name, **{"x-queue-type": "quorum", "x-delivery-limit": 0})
     old.fill(name, *bodies)
     with contextlib.closing(Leaderless(old.cluster.nodes[0].address)) as relay:
         # The election lasts for the shovel's count and for its check that the queue exists.

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use warren_api::migrate::Mode;
 use warren_api::{MigratingStream, Migration, MigrationStreamOptions, OldQueue, QueueCheck, RetainedTopics};
 use warren_auth::Permission;
-use warren_types::QueueSettings;
+use warren_types::{AMQPValue, FieldTable, QueueSettings};
 
 use crate::access::{Delegation, Grant, Names};
 use crate::operator::admin::{Admin, AdminError, ParameterRecord, UserInfo};
@@ -21,6 +21,18 @@ pub const UPSTREAM_SET: &str = "federation-upstream-set";
 pub const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
 /// The prefix of the global parameters that hold the state of links.
 pub const RECORD_PREFIX: &str = "internal_link_";
+/// The argument that marks an exchange or queue as internal to a link. Such objects are never federated.
+pub const PURPOSE_ARGUMENT: &str = "x-internal-purpose";
+/// The prefix of the names of the queues that shovels declare for themselves.
+pub const SHOVEL_QUEUE_PREFIX: &str = "shovel: ";
+
+/// Whether a shovel has declared the queue for itself. A client may use a similar name, or the argument.
+#[must_use]
+pub fn is_shovel_queue(name: &str, arguments: &FieldTable) -> bool {
+    let purpose = arguments.inner().get(PURPOSE_ARGUMENT);
+    name.starts_with(SHOVEL_QUEUE_PREFIX)
+        && matches!(purpose, Some(AMQPValue::LongString(text)) if text.as_bytes() == SHOVEL.as_bytes())
+}
 
 /// Returns an error message if a policy has more than one of the federation keys.
 pub fn validate_policy(has: impl Fn(&str) -> bool) -> Option<&'static str> {

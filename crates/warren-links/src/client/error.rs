@@ -2,6 +2,9 @@
 
 /// The reply code for a queue or exchange that does not exist.
 pub(crate) const NOT_FOUND: u16 = 404;
+/// The reply code for another connection's exclusive queue, and for `basic.get` on a quorum queue with a single active
+/// consumer.
+pub(crate) const RESOURCE_LOCKED: u16 = 405;
 /// The reply code for a request whose conditions or arguments do not match.
 pub(crate) const PRECONDITION_FAILED: u16 = 406;
 /// The reply code with which a quorum queue refuses a conditional deletion, and a stream `basic.get`.

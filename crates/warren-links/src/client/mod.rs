@@ -61,7 +61,7 @@ pub use self::calls::Outcome;
 pub use self::consumer::Consume;
 use self::consumer::Consumer;
 pub use self::error::ClientError;
-pub(crate) use self::error::{NOT_FOUND, NOT_IMPLEMENTED, PRECONDITION_FAILED};
+pub(crate) use self::error::{NOT_FOUND, NOT_IMPLEMENTED, PRECONDITION_FAILED, RESOURCE_LOCKED};
 pub use self::event::{Delivery, Event};
 pub use self::handshake::Login;
 pub use self::topology::{ExchangeDeclare, QueueDeclare, QueueInfo};

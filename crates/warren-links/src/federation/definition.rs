@@ -3,10 +3,10 @@
 use serde_json::{Map, Value};
 pub(crate) use warren_broker::interfaces::links::{UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET};
 
-use crate::fields::{Field, FieldType, uris, validate_object};
+use crate::fields::{Field, FieldType, uri_texts, uris, validate_object};
 use crate::json::term;
 use crate::pump::AckMode;
-use crate::uri::AmqpUri;
+use crate::uri::{AmqpUri, Secret};
 
 /// The set of all upstreams, which always exists.
 const ALL_UPSTREAMS_SET: &str = "all";
@@ -37,6 +37,8 @@ const COMMON_FIELDS: &[Field] = &[
 pub(crate) struct Upstream {
     pub(crate) name: String,
     pub(crate) uris: Vec<AmqpUri>,
+    /// The URIs as they were written.
+    pub(crate) uri_texts: Vec<Secret>,
     /// The upstream exchange. The default is the local name.
     pub(crate) exchange: Option<String>,
     /// The upstream queue. The default is the local name.
@@ -147,6 +149,7 @@ impl Upstream {
         Some(Self {
             name: name.to_owned(),
             uris,
+            uri_texts: uri_texts(upstream, "uri"),
             exchange: text("exchange"),
             queue: text("queue"),
             consumer_tag: text("consumer-tag").unwrap_or_else(|| format!("federation-link-{name}")),

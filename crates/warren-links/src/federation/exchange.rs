@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use warren_broker::admin::ExchangeInfo;
+use warren_broker::interfaces::links::PURPOSE_ARGUMENT;
 use warren_message::{Properties, Property, with_header, with_property};
 use warren_types::table::{AMQPValue, FieldTable};
 use warren_types::{Message, ShortStr};
@@ -14,6 +15,7 @@ use super::access::UPSTREAM_PREFIX;
 use super::bindings::{Bindings, LocalExchange, upstream_bindings};
 use super::hops::{BrokerId, entry, may_forward};
 use super::{ConnectedUpstream, Downstream, FederationLink, RECEIVED_FROM_HEADER, run_attempts};
+use crate::claim::{Claim, Feed};
 use crate::client::{
     ClientError, Connection, Consume, Delivery, ExchangeDeclare, PRECONDITION_FAILED, QueueDeclare,
 };
@@ -21,7 +23,7 @@ use crate::cluster::{Cluster, Identity};
 use crate::headers::prepend;
 use crate::json::ToLongString as _;
 use crate::pump::{AckMode, Control, End, LinkContext, Rules, Unroutable};
-use crate::remote_queue::{self, PURPOSE_ARGUMENT, Unbind, distinct_name};
+use crate::remote_queue::{self, distinct_name};
 use crate::status::Status;
 use crate::uri::AmqpUri;
 
@@ -43,36 +45,17 @@ pub(super) async fn run(
     let Downstream::Exchange(exchange) = &link.downstream else { return };
     run_attempts(link, identity, cluster, status, &mut context, || open(link, exchange, identity, cluster))
         .await;
-    if context.is_deleted() && !link.upstream.keeps_resources && !is_queue_needed(link, cluster).await {
-        remote_queue::retire(cluster, &link.upstream.uris, identity, UpstreamQueue { link, cluster }).await;
-    }
 }
 
-/// Whether a current link uses the upstream queue of one that has ended. The queue's name does not contain the
-/// upstream's, so a link continues with the same queue if its upstream is replaced by one of another name.
-async fn is_queue_needed(ended: &FederationLink, cluster: &Cluster) -> bool {
-    let (ended, cluster) = (ended.clone(), cluster.clone());
-    let check = warren_broker::blocking(move || {
-        let mut parameters = cluster.admin.parameters();
-        parameters.retain(|one| one.vhost.as_ref() == Some(&ended.vhost));
-        let cluster_name = |link: &FederationLink| remote_queue::cluster_name(&link.id(), &cluster);
-        let current = super::links(cluster.admin.as_ref(), &parameters);
-        current.iter().any(|link| has_same_ends(link, &ended) && cluster_name(link) == cluster_name(&ended))
-    });
-    check.await.unwrap_or(true)
-}
-
-/// Whether two links of one virtual host connect the same two exchanges.
-fn has_same_ends(one: &FederationLink, other: &FederationLink) -> bool {
-    let is_shared = |uri: &AmqpUri| {
-        other.upstream.uris.iter().any(|known| {
-            known.endpoint == uri.endpoint && upstream_vhost(known, other) == upstream_vhost(uri, one)
-        })
-    };
-    one.downstream.kind() == other.downstream.kind()
-        && one.downstream.name() == other.downstream.name()
-        && one.upstream_name() == other.upstream_name()
-        && one.upstream.uris.iter().any(is_shared)
+/// Returns the claim on the link's queue at `uri`.
+pub(super) fn claim(
+    link: &FederationLink,
+    identity: &Identity,
+    cluster: &Cluster,
+    (uri, cluster_name): (&AmqpUri, String),
+) -> Claim {
+    let queue = (queue_name(link, uri, &distinct_name(cluster_name, cluster)), Feed::InternalExchanges);
+    Claim::new((link.id(), identity), &link.upstream.uri_texts, queue, remote_queue::restored_as(cluster))
 }
 
 /// Returns the virtual host on the upstream broker.
@@ -93,30 +76,6 @@ fn queue_name(link: &FederationLink, uri: &AmqpUri, cluster: &str) -> String {
     format!("{UPSTREAM_PREFIX}{upstream} -> {cluster}{suffix}")
 }
 
-/// The queue of a link that has ended.
-struct UpstreamQueue<'a> {
-    link: &'a FederationLink,
-    cluster: &'a Cluster,
-}
-
-impl Unbind for UpstreamQueue<'_> {
-    /// Deletes the internal exchanges, which hold the queue's bindings.
-    async fn unbind(
-        self,
-        connection: &mut Connection,
-        channel: u16,
-        uri: &AmqpUri,
-    ) -> Result<String, ClientError> {
-        let Self { link, cluster } = self;
-        let name = distinct_name(remote_queue::cluster_name(&link.id(), cluster), cluster);
-        let queue = queue_name(link, uri, &name);
-        for suffix in ["A", "B"] {
-            connection.delete_exchange(channel, &format!("{queue} {suffix}")).await?;
-        }
-        Ok(queue)
-    }
-}
-
 async fn open<'a>(
     link: &'a FederationLink,
     exchange: &'a ExchangeInfo,
@@ -124,8 +83,18 @@ async fn open<'a>(
     cluster: &'a Cluster,
 ) -> Result<ConnectedUpstream<ExchangeRules<'a>>, ClientError> {
     let cluster_name = remote_queue::pin_cluster_name(&link.id(), cluster).await?;
+    if link.upstream.keeps_resources {
+        let earlier = Claim::read(&cluster.admin.parameters(), &link.id());
+        for claim in earlier {
+            remote_queue::forget(&claim, cluster).await?;
+        }
+    }
     let (mut connection, uri) = cluster.connect(&link.upstream.uris, identity).await?;
-    let queue = queue_name(link, uri, &distinct_name(cluster_name, cluster));
+    let claim = claim(link, identity, cluster, (uri, cluster_name));
+    if !link.upstream.keeps_resources {
+        remote_queue::record(&claim, cluster).await?;
+    }
+    let queue = claim.queue;
     let mut rules = ExchangeRules {
         cluster,
         link,

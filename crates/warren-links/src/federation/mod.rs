@@ -13,17 +13,19 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use warren_broker::admin::{Admin, ExchangeInfo, ParameterRecord, Pattern, PolicyInfo};
-use warren_broker::interfaces::links::Owner;
+use warren_broker::interfaces::links::{Owner, PURPOSE_ARGUMENT};
 use warren_types::QueueSpec;
 use warren_types::table::AMQPValue;
 
+use self::access::UPSTREAM_PREFIX;
 use self::definition::{UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET, Upstream, UpstreamSelector, Upstreams};
+use crate::claim::{Claim, Feed};
 use crate::client::ClientError;
 use crate::cluster::{Cluster, Identity};
 use crate::pump::{self, AckMode, End, Ends, LinkContext, Reopener, Rules, Side, Window};
 use crate::reconnect::{AttemptOutcome, Reconnect, wait_to_reconnect};
 use crate::records::Id;
-use crate::remote_queue::PURPOSE_ARGUMENT;
+use crate::remote_queue;
 use crate::status::Status;
 use crate::uri::AmqpUri;
 
@@ -123,15 +125,47 @@ impl FederationLink {
         Window::new(self.upstream.prefetch)
     }
 
-    /// Runs the link until it is stopped.
-    pub(crate) async fn run(self, owner: Owner, cluster: &Cluster, status: &Status, context: LinkContext) {
+    /// Returns the identity with which the link connects.
+    pub(crate) fn identity(&self, owner: Owner) -> Identity {
         let name = format!("Federation link (upstream: {}, policy: {})", self.upstream.name, self.policy);
-        let identity = Identity { owner, name, vhost: self.vhost.clone() };
+        Identity { owner, name, vhost: self.vhost.clone() }
+    }
+
+    /// Returns the queue that the link needs on its upstream, if any, once for each URI.
+    pub(crate) fn claims(&self, identity: &Identity, cluster: &Cluster) -> Vec<Claim> {
+        let Downstream::Exchange(_) = self.downstream else { return Vec::new() };
+        let name = remote_queue::cluster_name(&self.id(), cluster);
+        let at = |uri| exchange::claim(self, identity, cluster, (uri, name.clone()));
+        self.upstream.uris.iter().map(at).collect()
+    }
+
+    /// Runs the link until it is stopped.
+    pub(crate) async fn run(
+        &self,
+        identity: &Identity,
+        cluster: &Cluster,
+        status: &Status,
+        context: LinkContext,
+    ) {
         match &self.downstream {
-            Downstream::Exchange(_) => exchange::run(&self, &identity, cluster, status, context).await,
-            Downstream::Queue { .. } => queue::run(&self, &identity, cluster, status, context).await,
+            Downstream::Exchange(_) => exchange::run(self, identity, cluster, status, context).await,
+            Downstream::Queue { .. } => queue::run(self, identity, cluster, status, context).await,
         }
     }
+}
+
+/// Returns the claims of the current links that may use the queue of `claim`. Its name does not contain the upstream's,
+/// so a link continues with the same queue if its upstream is replaced by one of another name.
+pub(crate) fn claims_like(claim: &Claim, cluster: &Cluster) -> Vec<Claim> {
+    if claim.feed != Feed::InternalExchanges {
+        return Vec::new();
+    }
+    let mut parameters = cluster.admin.parameters();
+    parameters.retain(|one| one.vhost.as_ref() == Some(&claim.vhost));
+    let mut current = links(cluster.admin.as_ref(), &parameters);
+    current.retain(|link| claim.queue.starts_with(&format!("{UPSTREAM_PREFIX}{} -> ", link.upstream_name())));
+    // Comparisons of claims ignore the owner.
+    current.iter().flat_map(|link| link.claims(&link.identity(Owner::Operator), cluster)).collect()
 }
 
 /// The upstreams that a policy selects, if any.

@@ -6,11 +6,10 @@ use warren_broker::access::{Grant, Names};
 use warren_broker::admin::Admin;
 use warren_broker::auth::Permission::{self, Configure, Read, Write};
 use warren_broker::auth::ResourceKind::{self, Exchange, Queue};
-use warren_broker::interfaces::links::Need;
+use warren_broker::interfaces::links::{Need, SHOVEL_QUEUE_PREFIX};
 use warren_types::{AMQPValue, FieldTable};
 
 use super::definition::{Definition, Destination, Source};
-use super::exchange_queue::QUEUE_PREFIX;
 use crate::login::{LocalEnd, runs_as_owner};
 use crate::uri::AmqpUri;
 
@@ -30,7 +29,11 @@ pub(super) fn local_ends(admin: &dyn Admin, definition: &Definition) -> Result<V
             Source::Queue(queue) => needs.read_queue(queue, declared),
             Source::Exchange(exchange, key) => {
                 needs.read_exchange(exchange, key);
-                needs.own_queues(if definition.is_queue_temporary { GENERATED_PREFIX } else { QUEUE_PREFIX });
+                needs.own_queues(if definition.is_queue_temporary {
+                    GENERATED_PREFIX
+                } else {
+                    SHOVEL_QUEUE_PREFIX
+                });
             }
             Source::Address(address) => match parse(address)? {
                 Address::Queue(queue) | Address::DeclaredQueue(queue) => needs.read_queue(&queue, declared),

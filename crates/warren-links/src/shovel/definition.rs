@@ -5,11 +5,11 @@ use warren_amqp10::address::Address;
 use warren_types::FieldTable;
 
 use super::cursor::STREAM_OFFSET;
-use crate::fields::{Field, FieldType, UriParser, parse_uris, validate_object};
+use crate::fields::{Field, FieldType, UriParser, parse_uris, uri_texts, validate_object};
 use crate::json::table_at;
 use crate::pump::AckMode;
 use crate::records::Id;
-use crate::uri::AmqpUri;
+use crate::uri::{AmqpUri, Secret};
 
 /// The default prefetch count.
 const DEFAULT_PREFETCH: u16 = 1000;
@@ -148,6 +148,8 @@ pub(crate) enum Destination {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Definition {
     pub(crate) source_uris: Vec<AmqpUri>,
+    /// The source's URIs as they were written.
+    pub(crate) source_uri_texts: Vec<Secret>,
     pub(crate) source: Source,
     pub(crate) source_arguments: FieldTable,
     pub(crate) source_predeclared: bool,
@@ -263,6 +265,7 @@ impl Definition {
         };
         Some(Self {
             source_uris: uris("src-uri", "src-address"),
+            source_uri_texts: uri_texts(object, "src-uri"),
             source,
             source_arguments: table_at(object, "src-queue-args"),
             source_predeclared: boolean("src-predeclared", ""),

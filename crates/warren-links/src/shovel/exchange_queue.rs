@@ -3,57 +3,34 @@
 //! Before log format 12 the queue is exclusive, because an older node that takes the shovel over would bind a second
 //! one. A running shovel switches without a gap: it binds the durable queue, and then drains the exclusive one.
 
-use serde::{Deserialize, Serialize};
-use serde_json::json;
-use warren_broker::admin::ParameterRecord;
+use warren_broker::interfaces::links::{PURPOSE_ARGUMENT, SHOVEL, SHOVEL_QUEUE_PREFIX};
 use warren_types::table::FieldTable;
 use warren_types::{Feature, ShortStr};
 
 use super::Shovel;
-use super::definition::{Definition, Source};
+use super::definition::Source;
 use super::ends::{ACCESS_REFUSED, ensure_queue};
+use crate::claim::{Claim, Feed};
 use crate::client::{ClientError, Connection, NOT_FOUND, QueueDeclare};
 use crate::cluster::Cluster;
 use crate::json::ToLongString as _;
 use crate::records::{self, Id};
-use crate::remote_queue::{self, PURPOSE_ARGUMENT, Unbind};
+use crate::remote_queue;
 use crate::uri::{AmqpUri, Endpoint};
-
-/// The prefix of the names of the queues that shovels declare for themselves.
-pub(super) const QUEUE_PREFIX: &str = "shovel: ";
-
-/// A shovel's record in the catalogue. A shovel without one is older than log format 12, and has never had the queue.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
-struct Record {
-    /// The exchange and the key with which the queue was last bound.
-    binding: Option<(String, String)>,
-}
-
-impl Record {
-    fn load(link: &Id, cluster: &Cluster) -> Option<Self> {
-        let stored = cluster.admin.global_parameter(&records::queue(link, &json!(null)).name)?;
-        Some(serde_json::from_str(&stored).unwrap_or_default())
-    }
-}
-
-/// Builds the record of a new shovel, which fails if it may not declare its durable queue.
-pub(crate) fn initial_record(link: &Id) -> ParameterRecord {
-    records::queue(link, &json!(Record::default()))
-}
 
 /// Returns the name of one of a shovel's own queues. The shovel's id replaces a name that would be too long.
 pub(super) fn own_queue_name(shovel: &Shovel, suffix: &str) -> String {
-    let name = format!("{QUEUE_PREFIX}{}{suffix}", shovel.name);
+    let name = format!("{SHOVEL_QUEUE_PREFIX}{}{suffix}", shovel.name);
     if ShortStr::try_from(name.as_str()).is_ok() {
         return name;
     }
-    format!("{QUEUE_PREFIX}{}", Id::of(&[&shovel.name, suffix]))
+    format!("{SHOVEL_QUEUE_PREFIX}{}", Id::of(&[&shovel.name, suffix]))
 }
 
 /// Returns the arguments of a shovel's own queues. A classic queue has no delivery limit, whatever the default type is.
 pub(super) fn own_queue_arguments() -> FieldTable {
     let mut arguments = FieldTable::default();
-    arguments.insert(PURPOSE_ARGUMENT.into(), "shovel".to_long_string());
+    arguments.insert(PURPOSE_ARGUMENT.into(), SHOVEL.to_long_string());
     arguments.insert("x-queue-type".into(), "classic".to_long_string());
     arguments
 }
@@ -118,7 +95,7 @@ impl<'a> ExchangeQueue<'a> {
 
     /// Lets a shovel that is older than log format 12 continue with an exclusive queue.
     fn on_refusal(&mut self, error: &ClientError) -> Result<(), ClientError> {
-        if Record::load(&self.shovel.id, self.cluster).is_some() {
+        if needs_durable_queue(self.shovel, self.cluster) {
             return Err(ClientError::Protocol(format!(
                 "failed to set up the shovel's durable queue: {error}; grant the permission, or set \
                  `src-temporary-queue` to accept losing messages while the shovel is disconnected"
@@ -137,39 +114,35 @@ impl<'a> ExchangeQueue<'a> {
         channel: u16,
     ) -> Result<(u16, u32), ClientError> {
         let Self { shovel, cluster, uri, exchange, key, .. } = *self;
-        let name =
-            durable_name(shovel, cluster, uri, remote_queue::pin_cluster_name(&shovel.id, cluster).await?);
+        let cluster_name = remote_queue::pin_cluster_name(&shovel.id, cluster).await?;
+        let claim = claim(shovel, cluster, (uri, cluster_name), (exchange, key));
+        let name = claim.queue.clone();
         let (mut channel, ready) =
             ensure_queue(connection, channel, &name, Some(&own_queue_arguments())).await?;
         // Without the permission to read it, a bound queue would only grow.
-        let recorded = Record::load(&shovel.id, cluster).unwrap_or_default();
-        if recorded.binding.is_none()
+        if remote_queue::recorded(&claim, cluster).is_none()
             && let Some((delivery, _)) = connection.get(channel, &name).await?
         {
             connection.requeue(channel, delivery.tag, false);
         }
-        match connection.bind_queue(channel, &name, exchange, key).await {
-            // The backlog can still move, and the next check reports the missing exchange.
-            Err(error) if error.is_channel_error(NOT_FOUND) && ready > 0 => {
-                channel = connection.open_channel().await?;
-            }
-            bound => bound?,
+        remote_queue::record(&claim, cluster).await?;
+        let bound = connection.bind_queue(channel, &name, exchange, key).await;
+        if let Err(ClientError::Channel { .. }) = bound {
+            channel = connection.open_channel().await?;
+        } else {
+            bound.clone()?;
         }
-        let record = Record { binding: Some((exchange.to_owned(), key.to_owned())) };
-        if recorded != record {
-            if let Some((exchange, key)) = &recorded.binding {
-                match connection.unbind_queue(channel, &name, exchange, key).await {
-                    Err(error @ ClientError::Channel { .. }) => {
-                        tracing::warn!(queue = %name, %exchange, %error, "failed to remove a shovel's previous binding");
-                        channel = connection.open_channel().await?;
-                    }
-                    unbound => unbound?,
-                }
-            }
-            let recording = cluster.admin.set_parameter(records::queue(&shovel.id, &json!(record))).await;
-            recording.map_err(|error| {
-                ClientError::Protocol(format!("failed to record the shovel's binding: {error}"))
-            })?;
+        channel = remove_previous_bindings(connection, channel, &claim, cluster).await?;
+        match bound {
+            // The backlog can still move, and the next check reports the missing exchange.
+            Err(error) if error.is_channel_error(NOT_FOUND) && ready > 0 => {}
+            // A shovel that switches retries on the same connection.
+            Err(error) => return connection.close_channel(channel).await.and(Err(error)),
+            Ok(()) => {}
+        }
+        // The binding is in place, so a failure must not keep the shovel from using it. The next connection retries.
+        if !needs_durable_queue(shovel, cluster) {
+            drop(cluster.admin.set_parameter(records::queue(&shovel.id)).await);
         }
         self.bound = name;
         Ok((channel, ready))
@@ -234,64 +207,80 @@ impl<'a> ExchangeQueue<'a> {
     }
 }
 
-/// Returns the durable queue's name. In this cluster, a restored shovel continues with the restored queue.
-fn durable_name(shovel: &Shovel, cluster: &Cluster, uri: &AmqpUri, cluster_name: String) -> String {
+/// Removes the queue's bindings of earlier definitions, before the shovel moves any message that they would add. If that
+/// fails, `cleanup` retries with their logins. Returns an open channel.
+async fn remove_previous_bindings(
+    connection: &mut Connection,
+    mut channel: u16,
+    current: &Claim,
+    cluster: &Cluster,
+) -> Result<u16, ClientError> {
+    let mut previous = Claim::read(&cluster.admin.parameters(), &current.link);
+    previous.retain(|one| one.queue == current.queue && one.feed != current.feed);
+    for claim in previous {
+        match remote_queue::remove_feed(connection, channel, &claim).await {
+            Ok(open) => {
+                channel = open;
+                if claim.shares_address(current) {
+                    drop(remote_queue::forget(&claim, cluster).await);
+                }
+            }
+            Err(ClientError::Channel { .. }) => channel = connection.open_channel().await?,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(channel)
+}
+
+/// Whether the shovel was defined under log format 12, or has used its durable queue before.
+fn needs_durable_queue(shovel: &Shovel, cluster: &Cluster) -> bool {
+    cluster.admin.global_parameter(&records::queue(&shovel.id).name).is_some()
+}
+
+/// Returns the claim on the durable queue at `uri`. In this cluster, a restored shovel continues with the restored queue.
+fn claim(
+    shovel: &Shovel,
+    cluster: &Cluster,
+    (uri, cluster_name): (&AmqpUri, String),
+    (exchange, key): (&str, &str),
+) -> Claim {
     let cluster_name = match uri.endpoint {
         Endpoint::Local => cluster_name,
         Endpoint::Remote { .. } => remote_queue::distinct_name(cluster_name, cluster),
     };
     let vhost = if shovel.vhost == "/" { String::new() } else { format!(":{}", shovel.vhost) };
-    own_queue_name(shovel, &format!(" -> {cluster_name}{vhost}"))
+    let queue = own_queue_name(shovel, &format!(" -> {cluster_name}{vhost}"));
+    let feed = Feed::Binding { exchange: exchange.to_owned(), key: key.to_owned() };
+    let (link, uris) = ((shovel.id.clone(), &shovel.identity), &shovel.definition.source_uri_texts);
+    Claim::new(link, uris, (queue, feed), remote_queue::restored_as(cluster))
 }
 
-/// Whether a shovel with this definition reads through a durable queue of its own.
-pub(super) fn is_used_by(definition: &Definition) -> bool {
-    matches!(definition.source, Source::Exchange(..)) && !definition.is_queue_temporary
+/// Returns the claims that the shovel's definition leads to, one for each URI.
+pub(super) fn claims(shovel: &Shovel, cluster: &Cluster) -> Vec<Claim> {
+    let definition = &shovel.definition;
+    let (Source::Exchange(exchange, key), false) = (&definition.source, definition.is_queue_temporary) else {
+        return Vec::new();
+    };
+    let name = remote_queue::cluster_name(&shovel.id, cluster);
+    let at = |uri| claim(shovel, cluster, (uri, name.clone()), (exchange, key));
+    definition.source_uris.iter().map(at).collect()
 }
 
-/// Binds the durable queue of a shovel that cannot start yet, unless it has its binding already.
+/// Whether the shovel reads through a durable queue, and has not bound that yet.
+pub(super) fn is_unbound(shovel: &Shovel, cluster: &Cluster) -> bool {
+    let claims = claims(shovel, cluster);
+    !claims.is_empty() && claims.iter().all(|claim| remote_queue::recorded(claim, cluster).is_none())
+}
+
+/// Binds the durable queue, so that it collects messages while the shovel cannot reach its destination.
 pub(super) async fn prepare(shovel: &Shovel, cluster: &Cluster) -> Result<(), ClientError> {
-    let Shovel { id, definition, identity, .. } = shovel;
+    let Shovel { definition, identity, .. } = shovel;
     let Source::Exchange(exchange, key) = &definition.source else { return Ok(()) };
-    let recorded = Record::load(id, cluster).unwrap_or_default().binding;
-    if is_used_by(definition)
-        && cluster.supports(Feature::ShovelQueues)
-        && recorded != Some((exchange.clone(), key.clone()))
-    {
+    if !definition.is_queue_temporary && cluster.supports(Feature::ShovelQueues) {
         let (mut connection, uri) = cluster.connect(&definition.source_uris, identity).await?;
         let opened = ExchangeQueue::open(shovel, cluster, (&mut connection, uri), (exchange, key)).await;
         connection.close().await;
         opened?;
     }
     Ok(())
-}
-
-/// Unbinds the shovel's durable queue if it has one, and deletes it if it is empty.
-pub(super) async fn retire(shovel: &Shovel, cluster: &Cluster) {
-    if is_used_by(&shovel.definition)
-        && let Some(Record { binding: Some(binding) }) = Record::load(&shovel.id, cluster)
-    {
-        let bound = BoundQueue { shovel, cluster, binding };
-        remote_queue::retire(cluster, &shovel.definition.source_uris, &shovel.identity, bound).await;
-    }
-}
-
-struct BoundQueue<'a> {
-    shovel: &'a Shovel,
-    cluster: &'a Cluster,
-    binding: (String, String),
-}
-
-impl Unbind for BoundQueue<'_> {
-    async fn unbind(
-        self,
-        connection: &mut Connection,
-        channel: u16,
-        uri: &AmqpUri,
-    ) -> Result<String, ClientError> {
-        let Self { shovel, cluster, binding: (exchange, key) } = self;
-        let queue = durable_name(shovel, cluster, uri, remote_queue::cluster_name(&shovel.id, cluster));
-        connection.unbind_queue(channel, &queue, &exchange, &key).await?;
-        Ok(queue)
-    }
 }

@@ -27,12 +27,12 @@ use warren_types::Feature;
 use self::addresses::Attachment;
 use self::countdown::{Countdown, CountdownStore};
 use self::definition::{Definition, Destination, Source};
-pub(crate) use self::exchange_queue::initial_record;
 use self::parking::{Parking, Routing};
 use self::position::Position;
 use self::protocol::{Protocol, ShovelEnd};
 use self::rules::{ShovelRules, shovelled_entry};
 use self::source::ConnectedSource;
+use crate::claim::Claim;
 use crate::client::ClientError;
 use crate::cluster::{Cluster, Identity, is_enabled};
 use crate::login::LocalEnd;
@@ -120,16 +120,15 @@ struct Progress<'a> {
 
 impl Shovel {
     /// Runs the shovel until it is asked to stop. Removes its parameter when it has completed its work.
-    pub(crate) async fn run(self, cluster: &Cluster, status: &Status, mut context: LinkContext) {
-        let is_finished = self.run_attempts(cluster, status, &mut context).await;
-        if context.lease.is_valid()
-            && (is_finished || context.is_deleted() || self.has_another_source(cluster))
-        {
-            exchange_queue::retire(&self, cluster).await;
-        }
-        if is_finished {
+    pub(crate) async fn run(&self, cluster: &Cluster, status: &Status, mut context: LinkContext) {
+        if self.run_attempts(cluster, status, &mut context).await {
             self.delete(cluster, status, &context).await;
         }
+    }
+
+    /// Returns the queue that the shovel needs on its source, if any.
+    pub(crate) fn claims(&self, cluster: &Cluster) -> Vec<Claim> {
+        exchange_queue::claims(self, cluster)
     }
 
     /// Returns whether the shovel has completed its work.
@@ -164,17 +163,6 @@ impl Shovel {
 
     fn reconnect_delay(&self) -> Duration {
         Duration::from_secs(self.definition.reconnect_delay_s)
-    }
-
-    /// Whether the shovel was changed to one that does not read an exchange through a durable queue.
-    fn has_another_source(&self, cluster: &Cluster) -> bool {
-        if !exchange_queue::is_used_by(&self.definition) {
-            return false;
-        }
-        let parameters = cluster.admin.parameters();
-        let current = parameters.iter().find(|one| self.is_defined_by(one));
-        let current = current.and_then(|one| Definition::parse(&serde_json::from_str(&one.value).ok()?));
-        current.is_some_and(|definition| !exchange_queue::is_used_by(&definition))
     }
 
     fn is_defined_by(&self, parameter: &ParameterRecord) -> bool {
@@ -264,12 +252,17 @@ impl Shovel {
         count: &mut Countdown,
         position: &mut Position<'_>,
     ) -> Result<(ConnectedSource<'a>, ShovelEnd, &'a AmqpUri), (Side, ClientError)> {
+        // Connecting to the destination can take a minute, and the queue collects the exchange's messages meanwhile.
+        let prepare = || status.track_request(Side::Source, Box::pin(exchange_queue::prepare(self, cluster)));
+        if exchange_queue::is_unbound(self, cluster) {
+            prepare().await.map_err(|error| (Side::Source, error))?;
+        }
         let destination = status.track_request(Side::Destination, self.open_destination(cluster)).await;
         let (destination, uri) = match destination {
             Ok(opened) => opened,
             Err(error) => {
-                // The queue collects the exchange's messages meanwhile. The next attempt reports any failure.
-                drop(Box::pin(exchange_queue::prepare(self, cluster)).await);
+                // The queue or its binding may have been deleted. The destination's failure is the one to report.
+                drop(prepare().await);
                 return Err((Side::Destination, error));
             }
         };

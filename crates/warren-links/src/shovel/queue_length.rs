@@ -3,12 +3,9 @@
 
 use super::Shovel;
 use super::definition::{DeleteAfter, Source};
-use crate::client::{ClientError, Connection, Consume, NOT_FOUND, NOT_IMPLEMENTED};
+use crate::client::{ClientError, Connection, Consume, NOT_FOUND, NOT_IMPLEMENTED, RESOURCE_LOCKED};
 use crate::cluster::Cluster;
 use crate::uri::Endpoint;
-
-/// The reply code with which a quorum queue with a single active consumer refuses `basic.get`.
-const RESOURCE_LOCKED: u16 = 405;
 
 /// Returns the length of a source queue on another broker, if the shovel depends on it. This uses a connection of its
 /// own, because a stream closes the connection of a `basic.get`.

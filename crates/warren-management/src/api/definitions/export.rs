@@ -7,6 +7,7 @@ use warren_api::{
 };
 use warren_broker::RABBITMQ_VERSION;
 use warren_broker::admin::{BindingInfo, Hashing, is_internal_queue};
+use warren_broker::interfaces::links::is_shovel_queue;
 
 use super::hashing::order_by_ring;
 use super::is_system_exchange;
@@ -70,6 +71,8 @@ impl ApiRequest<'_> {
             let shared: Vec<_> = specs
                 .iter()
                 .filter(|spec| spec.exclusive.is_none() && !is_internal_queue(&spec.name))
+                // No shovel would consume from the imported copy of its queue, which would grow without limit.
+                .filter(|spec| !is_shovel_queue(&spec.name, &spec.arguments))
                 .collect();
             definitions.queues.extend(shared.iter().map(|spec| QueueDefinition {
                 vhost: exported(&spec.vhost),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use warren_api::Parameter;
 use warren_broker::admin::{BindingInfo, ExchangeInfo, Pattern, PolicyInfo, is_internal_queue};
-use warren_broker::interfaces::links::SHOVEL;
+use warren_broker::interfaces::links::{PURPOSE_ARGUMENT, SHOVEL};
 use warren_types::{FieldTable, QueueSpec, table};
 
 use super::objects::{BindingKey, binding_key};
@@ -21,8 +21,6 @@ use crate::offload::offload_regex_search;
 
 /// The name prefixes of the objects that subscriptions and federation links declare.
 const GENERATED_PREFIXES: [&str; 3] = ["mqtt-subscription-", "stomp-subscription-", "federation: "];
-/// The argument that marks the objects of a federation link.
-const PURPOSE_ARGUMENT: &str = "x-internal-purpose";
 /// The arguments and policy keys that name an exchange.
 const EXCHANGE_KEYS: [&str; 3] = ["x-dead-letter-exchange", "dead-letter-exchange", "alternate-exchange"];
 
