@@ -15,7 +15,7 @@ use crate::arguments::{format_value, integer};
 use crate::policy::EffectivePolicy;
 use crate::state::Catalogue;
 
-const FEDERATION_KEYS: [&str; 3] =
+pub(crate) const FEDERATION_KEYS: [&str; 3] =
     ["federation-upstream", "federation-upstream-set", "federation-upstream-pattern"];
 
 /// The defaults that come from a node's configuration.

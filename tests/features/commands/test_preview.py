@@ -103,6 +103,16 @@ def test_an_exchange_that_loses_its_alternate_exchange_is_a_warning(place):
     )
 
 
+def test_a_displaced_federation_policy_is_a_warning(place):
+    assert http(place.node, "PUT", f"/exchanges/{place.vhost}/events", {"type": "topic"})[0] == 201
+    assert place.set("federate", {"federation-upstream": "old"}, pattern="^events").err == ""
+    assert place.set("rest", {"alternate-exchange": "other"}, "--priority 1", pattern="^events").err == (
+        f"warning: exchange 'events' in vhost '{place.vhost}': "
+        "federation stops, because policy 'rest' displaces 'federate'; "
+        "the upstream's new messages are not copied\n"
+    )
+
+
 def test_a_smaller_history_reports_the_entries_that_it_erases(place):
     assert place.set("history", {"history-ttl": 3_600_000}).err == ""
     place.publish(10)

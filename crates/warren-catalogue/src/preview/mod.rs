@@ -6,6 +6,7 @@
 mod alternates;
 mod candidates;
 mod change;
+mod federation;
 mod loss;
 mod risk;
 
@@ -18,6 +19,7 @@ pub use self::alternates::LostAlternate;
 pub use self::candidates::Action;
 use self::candidates::{Candidate, Candidates};
 pub use self::change::{Change, PolicyChange, SettingChange};
+pub use self::federation::LostFederation;
 pub use self::loss::{Backlogs, Loss, expired_entries_request};
 pub use self::risk::Risk;
 use crate::policy::{SkipCause, SkippedPolicy};
@@ -33,6 +35,8 @@ pub struct Preview {
     pub unapplied: Vec<UnappliedPolicy>,
     /// The exchanges that lose their alternate exchange.
     pub lost_alternates: Vec<LostAlternate>,
+    /// The exchanges whose federation policy is displaced.
+    pub lost_federations: Vec<LostFederation>,
 }
 
 /// Queues of one virtual host that change in the same way.
@@ -64,8 +68,11 @@ impl Preview {
     /// Cost: each queue's name is matched against the changed policies, and if one matches, against the others too.
     #[must_use]
     pub fn between(before: &Catalogue, after: &Catalogue, defaults: NodeDefaults) -> Self {
-        let mut preview =
-            Self { lost_alternates: alternates::lost_alternates(before, after), ..Self::default() };
+        let mut preview = Self {
+            lost_alternates: alternates::lost_alternates(before, after),
+            lost_federations: federation::lost_federations(before, after),
+            ..Self::default()
+        };
         for candidates in Candidates::by_vhost(before, after) {
             preview.add_vhost(before, after, defaults, &candidates);
         }

@@ -19,6 +19,7 @@ const NAMES_MAX: usize = 3;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     LostAlternate,
+    LostFederation,
     LostPolicy,
     StoppedHistory,
     UnappliedPolicy,
@@ -55,6 +56,13 @@ pub(super) fn warnings(effects: &Effects) -> Vec<String> {
         let text = format!("unroutable messages no longer go to the alternate exchange '{}'", lost.alternate);
         all.0.entry((Kind::LostAlternate, &*lost.vhost, text)).or_default().push(&*lost.exchange);
     }
+    for lost in &effects.preview.lost_federations {
+        let text = format!(
+            "federation stops, because policy '{}' displaces '{}'; the upstream's new messages are not copied",
+            lost.successor, lost.policy
+        );
+        all.0.entry((Kind::LostFederation, &*lost.vhost, text)).or_default().push(&*lost.exchange);
+    }
     // Each loss has its own total, so two of them are never merged.
     let losses = effects.losses.iter().map(|loss| {
         sentence(
@@ -66,7 +74,8 @@ pub(super) fn warnings(effects: &Effects) -> Vec<String> {
     });
     let total = effects.losses.len() + all.0.len();
     let others = all.0.into_iter().map(|((kind, vhost, text), names)| {
-        sentence(if kind == Kind::LostAlternate { "exchange" } else { "queue" }, vhost, names, &text)
+        let is_exchange = matches!(kind, Kind::LostAlternate | Kind::LostFederation);
+        sentence(if is_exchange { "exchange" } else { "queue" }, vhost, names, &text)
     });
     let mut sentences: Vec<String> = losses.chain(others).take(WARNINGS_MAX).collect();
     if total > WARNINGS_MAX {
