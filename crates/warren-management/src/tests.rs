@@ -448,7 +448,7 @@ async fn administrators_fetch_backups_in_parts() {
     let begun = guest.send("POST", "/api/warren/backups", "").await;
     assert_eq!((begun.status.as_u16(), &begun.body["shards"]), (200, &json!([1])));
     let id = begun.body["id"].as_str().unwrap();
-    for path in ["catalogue", "1/0"] {
+    for path in ["catalogue", "1/1"] {
         let path = format!("/api/warren/backups/{id}/{path}");
         let part = guest.get(&path).await.body;
         assert!(part["octets"].as_str().is_some_and(|octets| !octets.is_empty()), "{path}: {part}");

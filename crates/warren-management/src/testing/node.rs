@@ -84,10 +84,12 @@ impl TestNode {
     }
 
     /// Starts a cluster of `warren@a`, `warren@b` and `warren@c`, with the same objects as [`TestNode::start`].
-    pub(crate) async fn cluster() -> [Self; 3] {
+    pub(crate) async fn cluster(replicas: u32) -> [Self; 3] {
         let ports = [(); 3].map(|()| reserve_port());
         let seeds: Vec<String> = ports.iter().map(|port| port.local_addr().unwrap().to_string()).collect();
-        let join = |config: &mut BrokerConfig| (config.seeds, config.expect) = (seeds.clone(), 3);
+        let join = |config: &mut BrokerConfig| {
+            (config.seeds, config.expect, config.replication_factor) = (seeds.clone(), 3, replicas);
+        };
         let [a, b, c] = ports;
         let nodes: [Self; 3] = tokio::join!(
             Self::launch("warren@a", a, join),

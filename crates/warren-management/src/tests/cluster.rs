@@ -9,7 +9,7 @@ use crate::testing::{TestNode, assert_includes, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_every_node_are_listed() {
-    let [a, b, _c] = &TestNode::cluster().await;
+    let [a, b, _c] = &TestNode::cluster(3).await;
     let (mut consumer, ann) = (a.connect("guest").await, b.connect("ann").await);
     consumer.consume("hello").await;
     let client = a.client("guest");
@@ -34,7 +34,7 @@ async fn clients_of_every_node_are_listed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_reports_the_replicas_and_only_the_leader_counts_a_queue() {
-    let nodes = TestNode::cluster().await;
+    let nodes = TestNode::cluster(3).await;
     for node in &nodes {
         let client = node.client("guest");
         let queue = json!({ "state": "running", "messages": 3 });
@@ -73,7 +73,7 @@ async fn every_node_reports_the_replicas_and_only_the_leader_counts_a_queue() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_node_has_its_own_plugins_limits_and_alarms() {
-    let [a, b, _c] = &TestNode::cluster().await;
+    let [a, b, _c] = &TestNode::cluster(3).await;
     let client = a.client("mon");
     b.management.remove_listeners("http");
     b.management.add_listener("mqtt/ssl", ([127, 0, 0, 1], 8883).into(), None);
@@ -100,7 +100,7 @@ async fn each_node_has_its_own_plugins_limits_and_alarms() {
 
 /// Stops `warren@b` and `warren@c`, and waits until `warren@a` has detected it.
 async fn without_a_majority() -> TestNode {
-    let [a, b, c] = TestNode::cluster().await;
+    let [a, b, c] = TestNode::cluster(3).await;
     drop((c, b));
     let reason = "this node is not in contact with a majority of the cluster";
     a.anonymous().wait_for("/health/ready", json!({ "status": "failed", "reason": reason })).await;
@@ -109,7 +109,7 @@ async fn without_a_majority() -> TestNode {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_cluster_checks_report_the_cause() {
-    let [a, b, c] = TestNode::cluster().await;
+    let [a, b, c] = TestNode::cluster(3).await;
     let client = a.client("guest");
     let critical = "/api/health/checks/node-is-quorum-critical";
     client.wait_for(critical, json!({ "status": "ok" })).await;
@@ -121,8 +121,6 @@ async fn failed_cluster_checks_report_the_cause() {
     assert_eq!(client.get("/api/auth/attempts/warren@c").await.status, 503);
 
     drop(b);
-    let leaders = "/api/health/checks/quorum-queues-without-elected-leaders/all-vhosts";
-    client.wait_for(leaders, json!({ "status": "failed", "queues": [shard] })).await;
     let reason = "this node is not in contact with a majority of the cluster";
     for path in
         ["/health/ready", "/api/health/checks/ready-to-serve-clients", "/api/health/checks/is-in-service/"]
@@ -130,10 +128,20 @@ async fn failed_cluster_checks_report_the_cause() {
         a.anonymous().wait_for(path, json!({ "status": "failed", "reason": reason })).await;
         assert_eq!(a.anonymous().get(path).await.status, 503, "{path}");
     }
-    a.wait_for_metrics(|| View::Aggregated, &["warren_ready 0", "warren_shards_without_leader 1"]).await;
+    a.wait_for_metrics(|| View::Aggregated, &["warren_ready 0"]).await;
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_whose_only_replica_is_down_has_no_leader() {
+    let mut nodes = Vec::from(TestNode::cluster(1).await);
+    let shards = nodes[0].operator().get("/api/warren/shards").await.body;
+    nodes.retain(|node| shards[1]["members"][0] != node.node().admin().node_name());
+    let check = "/api/health/checks/quorum-queues-without-elected-leaders/all-vhosts";
+    let expected = json!({ "status": "failed", "queues": [{ "name": "shard 1", "type": "shard" }] });
+    nodes[0].client("guest").wait_for(check, expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_worst_problem_decides_the_clusters_state() {
     let a = without_a_majority().await;
     let verdict = eventually(async || {
@@ -153,7 +161,7 @@ async fn the_worst_problem_decides_the_clusters_state() {
     assert!(visible.contains("unreachable") && !visible.contains("warren@b"), "{visible}");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn queues_without_a_majority_are_listed_and_refuse_changes() {
     let a = without_a_majority().await;
     let client = a.client("guest");
@@ -170,7 +178,7 @@ async fn queues_without_a_majority_are_listed_and_refuse_changes() {
     assert!(take_audit_log().contains("failed; unknown number of messages fetched"));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn sessions_are_stored_locally_without_a_quorum() {
     let a = without_a_majority().await;
     let own = a.anonymous().with_header("x-warren-pages", "1");

@@ -77,16 +77,16 @@ async fn an_entry_is_a_browsed_message_with_its_cause() {
 async fn a_deleted_queue_has_a_history_and_an_unknown_one_is_not_found() {
     let node = TestNode::start().await;
     let client = with_deleted_queue(&node).await;
-    for (method, resource) in [
-        ("GET", "history"),
-        ("GET", "history/summary"),
-        ("DELETE", "history"),
-        ("POST", "history/replay"),
-        ("POST", "undelete"),
+    for (method, resource, body) in [
+        ("GET", "history", ""),
+        ("GET", "history/summary", ""),
+        ("POST", "history/replay", r#"{"to":"shallow"}"#),
+        ("DELETE", "history", ""),
+        ("POST", "undelete", ""),
     ] {
         for (queue, status) in [("gone", 200), ("none", 404)] {
             let path = format!("/api/warren/queues/%2F/{queue}/{resource}");
-            assert_eq!(client.send(method, &path, "").await.status, status, "{method} {path}");
+            assert_eq!(client.send(method, &path, body).await.status, status, "{method} {path}");
         }
     }
 }

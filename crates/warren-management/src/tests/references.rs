@@ -46,7 +46,7 @@ fn the_http_api_reference_lists_every_route() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_reference_lists_every_warren_metric() {
-    // Some metrics have a series only with a standby, a backup, a limit, a link or a health issue.
+    // Some metrics have a series only with a standby, a backup, a limit, a link, a duplicate or a health issue.
     let node = TestNode::start().await;
     let (_standby, operator) = (node.start_standby().await, node.operator());
     let backup = operator.call("POST", "/api/warren/backups", json!({})).await;
@@ -57,10 +57,22 @@ async fn the_metrics_reference_lists_every_warren_metric() {
     node.node().admin().report_links(Arc::new(move || vec![link.to_owned()]));
     let grouped = json!({ "durable": true, "arguments": { "x-group-by": "routing-key" } });
     operator.call("PUT", "/api/queues/%2F/grouped", grouped).await;
+    let unique = json!({ "durable": true, "arguments": { "x-message-deduplication": true } });
+    operator.call("PUT", "/api/queues/%2F/unique", unique).await;
+    let duplicate = json!({ "routing_key": "unique", "properties": { "headers": { "x-deduplication-header": "a" } },
+        "payload": "", "payload_encoding": "string" });
+    for _ in 0..2 {
+        node.client("guest").call("POST", "/api/exchanges/%2F/amq.default/publish", duplicate.clone()).await;
+    }
     operator.call("PUT", "/api/warren/nodes/warren@a/settings", json!({ "memory_high_watermark": 1 })).await;
     eventually(async || {
-        let page = node.metrics(View::Aggregated).await;
-        let late = ["node_trouble{", "standby_lag_seconds ", "vhost_limit_bytes{"];
+        let page = node.metrics(View::PerObject).await;
+        let late = [
+            "node_trouble{",
+            "standby_lag_seconds ",
+            "vhost_limit_bytes{",
+            "queue_messages_deduplicated_total{",
+        ];
         late.iter()
             .find(|name| !page.contains(&format!("\nwarren_{name}")))
             .map_or(Ok(()), |name| Err(format!("no {name}")))

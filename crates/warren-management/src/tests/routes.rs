@@ -270,10 +270,10 @@ async fn check_access(node: &TestNode, client: &Client, user: User, call: &Call)
         assert!(log.contains("refused") && !log.contains("changed"), "{context}");
         return;
     }
-    // These check the session's user, or the permissions for objects that the path does not name.
+    // These handlers check the session's user, and the vhost in the body.
     let checks_more = matches!(route.handler, Handler::Session(_))
         || path == "/api/warren/route"
-        || (needs_write(path) && !matches!(user, User::Eve(_, Some([_, ".*", _]))));
+        || broker_may_refuse(user, call);
     assert!(status != StatusCode::UNAUTHORIZED || checks_more, "{context}");
     let is_audited = matches!(
         route.effect,
@@ -284,9 +284,13 @@ async fn check_access(node: &TestNode, client: &Client, user: User, call: &Call)
     assert_eq!(log.contains("read protocol="), is_audited_read, "{context}");
 }
 
-/// Returns whether the broker requires the write permission for the destination of the route's messages.
-fn needs_write(path: &str) -> bool {
-    ["/publish", "/move", "/history/replay", "/undelete"].iter().any(|end| path.ends_with(end))
+/// Returns whether `user` lacks a permission that the broker checks itself, also for administrators.
+fn broker_may_refuse(user: User, Call { method, path, .. }: &Call) -> bool {
+    let User::Eve(_, patterns) = user else { return path.ends_with("/publish") };
+    let [configure, write, _] = patterns.unwrap_or_default().map(|pattern| pattern == ".*");
+    let sends_messages = ["/publish", "/move", "/history/replay"].iter().any(|end| path.ends_with(end));
+    let erases_history = *method == "DELETE" && path.ends_with("/history");
+    (sends_messages && !write) || (erases_history && !configure)
 }
 
 #[tokio::test(flavor = "multi_thread")]
