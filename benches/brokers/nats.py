@@ -22,13 +22,14 @@ def start(stack: ExitStack, tools: Tools, directory: Path, layout: Layout) -> Br
         raise RuntimeError("nats-server is missing: install version 2.10 or later, or set NATS_SERVER")
     nodes = [Process(f"n{number + 1}", directory) for number in range(layout.nodes)]
     routes = [f"nats://127.0.0.1:{node.cluster_port}" for node in nodes]
+    syncs = {} if os.environ.get("NATS_SYNC") == "default" else {"sync_interval": "always"}
     for node in nodes:
         http_port = free_port()
         settings = {
             "server_name": node.name,
             "listen": f"127.0.0.1:{node.amqp_port}",
             "http": f"127.0.0.1:{http_port}",
-            "jetstream": {"store_dir": node.name, "sync_interval": os.environ.get("NATS_SYNC", "always")},
+            "jetstream": {"store_dir": node.name, **syncs},
         }
         # A server that names a cluster waits for others.
         if len(nodes) > 1:
