@@ -1,21 +1,20 @@
 //! The feature gate: decides which features a cluster of mixed releases may use.
 //!
 //! Every node announces a log format, and a feature is enabled once all members have announced the format that
-//! introduced it. An upgrade hold lowers what the nodes announce, so it also binds releases that do not know of holds.
+//! introduced it. An upgrade hold lowers what the nodes announce, but never below the minimum format.
 
 use std::fmt;
 
 use warren_proto::catalogue::NodeState;
 use warren_proto::standby::Role;
 pub use warren_types::Feature;
+pub use warren_types::log_format::LOG_FORMAT;
+use warren_types::log_format::{self, MINIMUM_LOG_FORMAT};
 
 use crate::state::Catalogue;
 
-/// The newest log format that this build supports.
-pub const LOG_FORMAT: u32 = 12;
-
-/// The global parameter that holds an upgrade. Its value is the log format to keep. Any other value stands for the
-/// format that is enabled, because older releases do not report theirs.
+/// The global parameter that holds an upgrade. Its value is the log format to keep. Any other value, which
+/// older releases have stored, stands for the format that is enabled.
 pub const UPGRADE_HOLD: &str = "warren_upgrade_hold";
 
 /// What a feature is waiting for. Its text completes a sentence that ends with "until".
@@ -97,12 +96,44 @@ impl Catalogue {
         self.common_log_format().min(self.peer_log_format())
     }
 
-    /// Returns the log format that a release must support to run this cluster. An older standby lowers the usable
-    /// format, but does not undo what is already stored.
+    /// Returns the log format that a release must support to run this cluster. A paired cluster that is below the
+    /// minimum format does not count, because this one does not wait for it.
     #[must_use]
     pub fn enabled_log_format(&self) -> u32 {
-        let usable = self.usable_log_format();
-        self.stored_format_above(usable).unwrap_or(usable)
+        self.common_log_format().min(self.peer_log_format().max(MINIMUM_LOG_FORMAT))
+    }
+
+    /// Returns the log format below which a node refuses its peers, given the one that it has `stored`. The result is 0
+    /// until the cluster has committed the minimum format. It only rises, except in a new cluster that becomes the
+    /// standby of an older one.
+    #[must_use]
+    pub fn minimum_log_format(&self, stored: u32) -> u32 {
+        let enabled = self.enabled_log_format();
+        // A founding member that has not started yet may run the previous release.
+        let reached = match enabled {
+            ..MINIMUM_LOG_FORMAT => 0,
+            _ if self.nodes().all(has_announced) => enabled,
+            _ => MINIMUM_LOG_FORMAT,
+        };
+        stored.min(self.peer_log_format().max(MINIMUM_LOG_FORMAT)).max(reached)
+    }
+
+    /// Returns the members whose last start was below the minimum format.
+    pub fn outdated_members(&self) -> impl Iterator<Item = &NodeState> {
+        self.nodes().filter(|node| has_announced(node) && node.log_format < MINIMUM_LOG_FORMAT)
+    }
+
+    /// Explains which members keep the cluster below the minimum format, if any do.
+    #[must_use]
+    pub fn upgrade_obstacle(&self) -> Option<String> {
+        let names: Vec<&str> = self.outdated_members().map(|node| node.name.as_str()).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "the cluster serves no clients until it has log format {MINIMUM_LOG_FORMAT}; start the new version on \
+                 these nodes, or remove them with `warren nodes remove`: {}",
+                names.join(", ")
+            )
+        })
     }
 
     /// Returns the newest log format that every node of this cluster has announced.
@@ -120,7 +151,7 @@ impl Catalogue {
         let current = || lowest_format(self.nodes()).map(|own| own.min(self.peer_log_format()));
         let held = self.upgrade_hold().and_then(|format| format.parse().ok().or_else(current));
         // A hold never disables a format, whatever an operator has written to the parameter.
-        held.map_or(LOG_FORMAT, |held| held.max(enabled).min(LOG_FORMAT))
+        held.map_or(LOG_FORMAT, |held| held.max(enabled).clamp(MINIMUM_LOG_FORMAT, LOG_FORMAT))
     }
 
     /// Returns the value of the upgrade hold, if one applies to this cluster.
@@ -143,7 +174,7 @@ impl Catalogue {
         };
         let primary = self.source.as_ref().filter(|_| pairing.role() == Role::Standby);
         let copied = primary.and_then(|primary| lowest_format(primary.nodes.values()));
-        copied.unwrap_or(pairing.peer_log_format).max(Feature::Standby.log_format())
+        copied.unwrap_or(pairing.peer_log_format).max(log_format::STANDBY)
     }
 }
 

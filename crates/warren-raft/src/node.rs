@@ -30,6 +30,7 @@ use crate::membership::announcement;
 use crate::membership::bootstrap_promise;
 use crate::membership::evacuation_state::Evacuation;
 use crate::membership::failed_nodes;
+use crate::membership::minimum_format;
 use crate::membership::tombstones::Tombstones;
 use crate::metadata::leader::MetadataLeader;
 use crate::metadata::lease::CATALOGUE_LEASE;
@@ -116,11 +117,13 @@ impl RaftNode {
                     let machine =
                         CatalogueMachine::recover(&store, handle).map_err(|error| error.to_string())?;
                     let promise = bootstrap_promise::load(&store).map_err(|error| error.to_string())?;
-                    Ok((machine, promise, witness::begin_run(&store, incarnation)?))
+                    let log_format = minimum_format::load(&store).map_err(|error| error.to_string())?;
+                    Ok((machine, promise, log_format, witness::begin_run(&store, incarnation)?))
                 })
             };
             let stored = stored.await.map_err(|error| error.to_string()).and_then(|stored| stored);
-            let (machine, promise, soundness) = stored.map_err(StartError::Store)?;
+            let (machine, promise, log_format, soundness) = stored.map_err(StartError::Store)?;
+            peers.require_log_format(log_format);
             let rate_limiter = Arc::new(RateLimiter::new(options.snapshot_bytes_per_s));
             let retention = LogRetention::new(options.snapshot_log_retention_bytes);
             let shared = Arc::new(Shared {
@@ -184,6 +187,7 @@ impl RaftNode {
             tokio::spawn(recovery::run(Arc::clone(&shared)));
             tokio::spawn(bootstrap::run(Arc::clone(&shared), metadata));
             tokio::spawn(controller::run(Arc::clone(&shared)));
+            tokio::spawn(minimum_format::run(Arc::clone(&shared)));
             tokio::spawn(announcement::run(Arc::clone(&shared)));
             tokio::spawn(failover::run(Arc::clone(&shared)));
             tokio::spawn(partial_partition::run(Arc::clone(&shared)));
@@ -215,6 +219,19 @@ impl RaftNode {
     #[must_use]
     pub fn catalogue(&self) -> &CatalogueHandle {
         &self.shared.catalogue
+    }
+
+    /// Whether the cluster has committed the oldest log format that this build serves. `catalogue` is this node's.
+    #[must_use]
+    pub fn has_minimum_format(&self, catalogue: &warren_catalogue::Catalogue) -> bool {
+        minimum_format::is_reached(&self.shared, catalogue)
+    }
+
+    /// Waits until [`Self::has_minimum_format`] is true. Cancel safe.
+    pub async fn wait_for_minimum_format(&self) {
+        let mut revisions = self.shared.catalogue.revision();
+        let is_reached = || self.has_minimum_format(&self.shared.catalogue.read());
+        while !is_reached() && revisions.changed().await.is_ok() {}
     }
 
     /// Executes a catalogue command from any node, and waits until the result is visible in this node's

@@ -105,6 +105,9 @@ pub enum HelloError {
         /// This node's version.
         known: u32,
     },
+    /// The peer's release is too old. The text names the node and the steps for the operator.
+    #[error("{0}")]
+    OlderRelease(String),
     /// The peer belongs to another cluster.
     #[error("{address} belongs to cluster {found}, but this node belongs to {ours}")]
     OtherCluster {

@@ -5,6 +5,7 @@ use std::fmt;
 use tonic::Status;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use warren_types::NodeId;
+use warren_types::log_format::LOG_FORMAT;
 
 use crate::generated::Greeting;
 
@@ -58,6 +59,7 @@ impl Hello {
             fresh: self.fresh,
             sees: self.sees.iter().map(|node| node.0).collect(),
             zone: self.zone.clone().unwrap_or_default(),
+            log_format: LOG_FORMAT,
         }
     }
 

@@ -25,6 +25,7 @@ mod liveness;
 pub mod network;
 mod peers;
 mod relay;
+mod release;
 pub mod remote;
 mod response_time;
 mod rope;

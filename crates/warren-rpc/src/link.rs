@@ -19,7 +19,7 @@ use crate::response_time::ResponseTime;
 use crate::shared::{Client, Connection, Link, Shared};
 use crate::suspicion::SuspicionDetector;
 use crate::tls::CloseGuard;
-use crate::{Hello, HelloError, PROTOCOL, PeerState};
+use crate::{Hello, HelloError, PROTOCOL, PeerState, release};
 
 /// Interval between heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
@@ -40,7 +40,7 @@ const REROUTE_INTERVAL: Duration = Duration::from_secs(5);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Performs the handshake, and checks the peer's protocol version and cluster.
+/// Performs the handshake, and checks the peer's protocol version, cluster and release.
 pub(crate) async fn handshake(
     client: &mut Client,
     shared: &Shared,
@@ -58,6 +58,7 @@ pub(crate) async fn handshake(
         let found = greeting.protocol;
         return Err(HelloError::Protocol { address: address.to_owned(), found, known: PROTOCOL });
     }
+    let log_format = greeting.log_format;
     let theirs = Hello::from_wire(greeting);
     shared.contacts.lock().on_handshake(&ours, &theirs, address, Instant::now());
     shared.trust(&theirs);
@@ -65,7 +66,11 @@ pub(crate) async fn handshake(
         (Some(found), Some(ours)) if found != ours => {
             Err(HelloError::OtherCluster { address: address.to_owned(), found, ours })
         }
-        (Some(_) | None, Some(_) | None) => Ok(theirs),
+        (Some(_) | None, Some(_) | None) => {
+            let probe = Box::pin(release::probe(client, shared));
+            release::check(shared, &theirs.name, log_format, probe).await.map_err(HelloError::OlderRelease)?;
+            Ok(theirs)
+        }
     }
 }
 
@@ -134,6 +139,7 @@ pub(crate) async fn run(shared: Arc<Shared>, link: Arc<Link>) {
                     HelloError::Unreachable { .. }
                     | HelloError::Unauthenticated { .. }
                     | HelloError::Protocol { .. }
+                    | HelloError::OlderRelease(_)
                     | HelloError::Refused { .. }
                     | HelloError::OtherCluster { .. } => PeerState::Suspect { silent_since: last_response },
                 };

@@ -67,6 +67,7 @@ impl Peers {
             light_publishers: Arc::new(LightPublishers::new(gossip.clone())),
             gossip,
             alarms: AtomicU32::new(0),
+            minimum_log_format: AtomicU32::new(0),
             bodies: Arc::default(),
             security,
             contacts: Mutex::default(),
@@ -90,6 +91,17 @@ impl Peers {
     #[must_use]
     pub fn own_hello(&self) -> Hello {
         self.shared.hello()
+    }
+
+    /// Refuses later handshakes with nodes that do not support this log format.
+    pub fn require_log_format(&self, log_format: u32) {
+        self.shared.minimum_log_format.store(log_format, Ordering::Release);
+    }
+
+    /// The log format that peers must support, or 0 if none is set.
+    #[must_use]
+    pub fn required_log_format(&self) -> u32 {
+        self.shared.minimum_log_format.load(Ordering::Acquire)
     }
 
     /// Changes the identity that this node sends in handshakes.

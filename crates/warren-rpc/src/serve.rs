@@ -37,6 +37,7 @@ use crate::hello::Caller;
 use crate::inbound::Inbound;
 use crate::network;
 use crate::relay::{node_from_header, splice};
+use crate::release;
 use crate::remote::registry::Registry;
 use crate::remote::server::{self as remote, Proof};
 use crate::shared::{STREAM_FRAMES, Shared, TARGET_HEADER, host_from_header};
@@ -375,13 +376,16 @@ impl Member for ClusterPort {
 
     async fn hello(&self, request: Request<Greeting>) -> Result<Response<Greeting>, Status> {
         let greeting = request.into_inner();
-        let protocol = greeting.protocol;
+        let (protocol, log_format) = (greeting.protocol, greeting.log_format);
         let theirs = Hello::from_wire(greeting);
         let ours = self.shared.hello();
         self.shared.contacts.lock().on_handshake(&ours, &theirs, &theirs.address, Instant::now());
         self.check(Caller { protocol, ..theirs.caller() })?;
-        if let Some(text) = self.shared.duplicate_id(&theirs) {
+        let probe = Box::pin(release::probe_at(&theirs.address, &self.shared));
+        let older = release::check(&self.shared, &theirs.name, log_format, probe).await.err();
+        if let Some(text) = older.or_else(|| self.shared.duplicate_id(&theirs)) {
             self.log_refusal(&text);
+            // With this code, a node of any release exits with the text once all of its peers have refused it.
             return Err(Status::already_exists(text));
         }
         self.shared.on_hello(&theirs);

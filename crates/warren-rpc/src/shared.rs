@@ -46,6 +46,8 @@ pub(crate) struct Shared {
     pub(crate) table: watch::Sender<PeerTable>,
     pub(crate) gossip: watch::Sender<Bytes>,
     pub(crate) alarms: AtomicU32,
+    /// See [`Peers::require_log_format`](crate::Peers::require_log_format).
+    pub(crate) minimum_log_format: AtomicU32,
     pub(crate) light_publishers: Arc<LightPublishers>,
     pub(crate) bodies: Arc<SharedBodies>,
     pub(crate) security: Security,

@@ -14,6 +14,7 @@ pub mod history;
 pub mod holdings;
 mod ids;
 pub mod link;
+pub mod log_format;
 mod message;
 mod names;
 pub mod parking;

@@ -382,10 +382,11 @@ impl Broker {
         self.next_subscription().0
     }
 
-    /// Returns whether the catalogue has everything that this node records when it starts.
+    /// Returns whether the catalogue has everything that this node records when it starts, and a log format in which
+    /// this node may serve.
     pub(crate) fn is_announced(&self) -> bool {
         let catalogue = self.catalogue().read();
-        self.is_start_recorded(&catalogue) && !self.events.awaits_event_exchange(&catalogue)
+        self.is_start_recorded(&catalogue) && self.raft().has_minimum_format(&catalogue) && !self.events.awaits_event_exchange(&catalogue)
     }
 
     /// Waits until the cluster has recorded this node's start. Until then its catalogue may be stale or

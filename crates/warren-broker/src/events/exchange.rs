@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tracing::{debug, warn};
 use warren_catalogue::{
-    Catalogue, EVENT_EXCHANGE, Feature, check_exchange_equivalence, check_exchange_name, event_exchange,
+    Catalogue, EVENT_EXCHANGE, check_exchange_equivalence, check_exchange_name, event_exchange,
 };
 use warren_config::EventExchange;
 use warren_proto::catalogue::{Applied, Command};
@@ -42,6 +42,7 @@ pub(super) async fn follow_settings(events: Arc<Events>) {
 
 /// Creates the virtual host once, and declares the exchange whenever the virtual host lacks it.
 async fn maintain(events: &Events, vhost: &str) {
+    events.cluster.raft().wait_for_minimum_format().await;
     let mut revisions = events.cluster.catalogue().revision();
     let has_started = &events.has_started;
     let mut has_had_vhost = false;
@@ -83,7 +84,7 @@ async fn maintain(events: &Events, vhost: &str) {
 }
 
 fn can_declare(catalogue: &Catalogue, vhost: &str) -> bool {
-    catalogue.exchange(vhost, EVENT_EXCHANGE).is_none() && catalogue.supports(Feature::EventExchange)
+    catalogue.exchange(vhost, EVENT_EXCHANGE).is_none()
 }
 
 impl Events {

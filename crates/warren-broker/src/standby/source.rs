@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::Instant;
-use warren_catalogue::Feature;
 use warren_proto::standby::change::Kind as Change;
 use warren_proto::standby::node_request::Kind;
 use warren_proto::standby::{
@@ -16,6 +15,7 @@ use warren_proto::standby::{
 };
 use warren_raft::blocking;
 use warren_standby::{Phase, RESPONSE_BYTES, cut, items};
+use warren_types::log_format::MINIMUM_LOG_FORMAT;
 use warren_types::{GroupId, NodeId};
 
 use super::calls::{self, QUICK_TIMEOUT};
@@ -57,8 +57,7 @@ async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, Stri
     send_notice(standby, &fetch);
     let refusal = check_callback(standby, &fetch).await.err().unwrap_or_default();
     let is_yielding = refusal.is_empty() && follow_attempt(standby, &fetch).await?;
-    let has_history = standby.broker.catalogue().read().supports(Feature::StandbyHistory);
-    let reverted = match has_history && fetch.checks_history {
+    let reverted = match fetch.checks_history {
         true => reverts::find_reverted(standby, &fetch).await?,
         false => fetch.reverted.clone(),
     };
@@ -72,9 +71,6 @@ async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, Stri
     let Fetch { mut cursors, mut target, .. } = fetch;
     if !reverted.is_empty() {
         return Ok(Fetched { reverted, ..response(cursors) });
-    }
-    if !has_history {
-        cursors.iter_mut().for_each(|cursor| cursor.bookmark = None);
     }
     let groups = standby.broker.catalogue().read().shard_count() as usize + 1;
     cursors.resize(groups.max(cursors.len()), Cursor::default());
@@ -91,7 +87,7 @@ async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, Stri
     let responses = read(standby, cut::plan(&cursors, target.as_ref()), budget_bytes).await?;
     let (items, is_complete) = cut::merge(&mut cursors, &mut target, responses);
     let items = blocking(move || items::compress(items)).await.map_err(|error| error.to_string())?;
-    let marks = if has_history { standby.broker.raft().standby().disk_marks() } else { Vec::new() };
+    let marks = standby.broker.raft().standby().disk_marks();
     Ok(Fetched { target, is_complete, items, marks, ..response(cursors) })
 }
 
@@ -128,14 +124,11 @@ fn check_primary(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
 
 /// Checks that the standby can read the definitions and the shards.
 fn check_format(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
-    let catalogue = standby.broker.catalogue().read();
-    // The definitions do not show whether a shard has parked messages, and an older standby would end the parking.
-    let parking = Feature::Parking.log_format();
-    let lacks_parking = (1..parking).contains(&fetch.log_format) && catalogue.enabled_log_format() >= parking;
-    let needed = lacks_parking.then_some(parking).or_else(|| catalogue.stored_format_above(fetch.log_format));
-    needed.map_or(Ok(()), |needed| {
-        Err(format!("the primary's definitions need log format {needed}; upgrade every node of the standby"))
-    })
+    let needed = standby.broker.catalogue().read().enabled_log_format().max(MINIMUM_LOG_FORMAT);
+    if fetch.log_format < needed {
+        return Err(format!("the primary's definitions need log format {needed}; upgrade every node of the standby"));
+    }
+    Ok(())
 }
 
 /// Records what the request shows about the standby, unless its format is too old.

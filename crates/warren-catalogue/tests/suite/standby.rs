@@ -1,19 +1,18 @@
 //! Pairing two clusters, mirroring the primary's definitions, and changes of role.
 
 use proptest::prelude::*;
-use warren_catalogue::{Catalogue, Feature, LOG_FORMAT, UPGRADE_HOLD};
+use warren_catalogue::{Catalogue, LOG_FORMAT, UPGRADE_HOLD};
 use warren_proto::catalogue::{Command, Form, NodeUp, ParameterRecord};
 use warren_proto::standby::change::Kind;
 use warren_proto::standby::{
     Announcement, Change, Identity, Item, Items, Offer, Peer, PeerUpdate, Role, Succession,
 };
+use warren_types::log_format::{MINIMUM_LOG_FORMAT, RELEASE_0_3, STANDBY as STANDBY_FORMAT};
 use warren_types::{NodeId, QueueHost};
 
 use crate::world::{
     apply, declared, exclusive, form, node, node_up, owner, queue, refused, transient, world,
 };
-
-const STANDBY_FORMAT: u32 = Feature::Standby.log_format();
 
 fn change(catalogue: &Catalogue, kind: Kind) -> Command {
     let epoch = catalogue.pairing().map_or(0, |pairing| pairing.epoch);
@@ -261,7 +260,7 @@ fn a_copied_hold_ends_when_the_primary_has_enabled_a_newer_format() {
     let hold = ParameterRecord { vhost: None, component: String::new(), name, value };
     apply(&mut primary, Command::SetParameter(hold));
     copy(&primary, &mut standby);
-    assert_eq!(standby.log_format_to_announce(), STANDBY_FORMAT);
+    assert_eq!(standby.log_format_to_announce(), MINIMUM_LOG_FORMAT);
     run(&mut standby, Kind::Update(PeerUpdate { log_format: LOG_FORMAT, ..PeerUpdate::default() }));
     assert_eq!(standby.log_format_to_announce(), LOG_FORMAT);
 }
@@ -271,12 +270,25 @@ fn a_history_continues_while_a_new_standby_has_not_reported_its_format() {
     let mut primary = identified(world());
     for node in 1..=3 {
         let Command::NodeUp(up) = node_up(node, 1, &[]) else { panic!() };
-        apply(&mut primary, Command::NodeUp(NodeUp { log_format: Feature::History.log_format(), ..up }));
+        apply(&mut primary, Command::NodeUp(NodeUp { log_format: RELEASE_0_3, ..up }));
     }
     let mut declare = queue("q");
     declare.arguments.insert("x-history-ttl".into(), warren_types::AMQPValue::LongLongInt(7));
     let id = declared(&mut primary, declare);
     run(&mut primary, offer(&other_cluster(900, 4)));
     assert!(primary.history_limits(id).is_some());
-    assert_eq!(primary.stored_format_above(STANDBY_FORMAT), Some(Feature::History.log_format()));
+    assert_eq!(primary.usable_log_format(), RELEASE_0_3);
+}
+
+#[test]
+fn a_new_standby_accepts_the_release_of_its_primary() {
+    let (mut primary, mut standby) = pair(4);
+    for (catalogue, nodes, log_format) in [(&mut primary, 1..=3, 11), (&mut standby, 101..=102, 12)] {
+        for node in nodes {
+            let Command::NodeUp(up) = node_up(node, 1, &[]) else { panic!() };
+            apply(catalogue, Command::NodeUp(NodeUp { log_format, ..up }));
+        }
+    }
+    copy(&primary, &mut standby);
+    assert_eq!((standby.enabled_log_format(), standby.minimum_log_format(12)), (11, 11));
 }

@@ -1,6 +1,6 @@
-//! The steps that a cluster takes when it enables log format 12.
+//! The minimum log format, and the steps that a cluster takes when it enables log format 12.
 
-use warren_catalogue::Catalogue;
+use warren_catalogue::{Catalogue, ParameterRecord, UPGRADE_HOLD};
 use warren_proto::catalogue::{Command, DeclareQueue, NodeUp};
 use warren_types::{AMQPValue, DeduplicationScope, FieldTable};
 
@@ -52,4 +52,33 @@ fn a_new_cluster_with_imported_queues_has_no_default_scope() {
     declared(&mut catalogue, DeclareQueue { arguments, ..queue("imported") });
     restart_all(&mut catalogue, 12);
     assert_eq!(catalogue.default_deduplication_scope(None), None);
+}
+
+#[test]
+fn an_old_cluster_reaches_the_minimum_format_with_its_last_node_even_under_a_hold() {
+    for value in ["9", "\"current\""] {
+        let mut catalogue = world_at(9);
+        let (name, value) = (UPGRADE_HOLD.to_owned(), value.to_owned());
+        let hold = ParameterRecord { vhost: None, component: String::new(), name, value };
+        apply(&mut catalogue, Command::SetParameter(hold));
+        for node in 1..=3 {
+            assert_eq!(catalogue.minimum_log_format(0), 0);
+            assert!(catalogue.upgrade_obstacle().unwrap().ends_with("n3"));
+            assert_eq!(catalogue.log_format_to_announce(), 11);
+            restart(&mut catalogue, node, 11);
+        }
+        assert_eq!((catalogue.minimum_log_format(0), catalogue.upgrade_obstacle()), (11, None));
+        assert_eq!(catalogue.log_format_to_announce(), 11);
+    }
+}
+
+#[test]
+fn the_minimum_format_only_rises() {
+    let mut catalogue = world();
+    assert_eq!([0, 12].map(|stored| catalogue.minimum_log_format(stored)), [0, 12]);
+    restart(&mut catalogue, 1, 12);
+    assert_eq!(catalogue.minimum_log_format(0), 11, "the other founders may run the previous release");
+    restart_all(&mut catalogue, 12);
+    assert_eq!(catalogue.minimum_log_format(11), 12);
+    assert_eq!([9, 11].map(|replayed| world_at(replayed).minimum_log_format(12)), [12, 12]);
 }

@@ -14,6 +14,7 @@ use crate::context::Shared;
 use crate::election::leader_claims;
 use crate::membership::bootstrap;
 use crate::membership::controller::delete_auto_delete_queues;
+use crate::membership::minimum_format;
 use crate::metadata::client;
 
 /// How long a starting node waits for its peers, so that it can record them as alive.
@@ -26,7 +27,16 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Announces this node's start, and then every change of its log format or name, until the node stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     announce_start(&shared).await;
+    let mut logged = None;
     while shared.stop.run_until_cancelled(tokio::time::sleep(HOLD_INTERVAL)).await.is_some() {
+        if minimum_format::stop_if_held_back(&shared) {
+            return;
+        }
+        let obstacle = shared.catalogue.read().upgrade_obstacle();
+        if let Some(obstacle) = obstacle.as_ref().filter(|_| obstacle != logged) {
+            tracing::warn!("{obstacle}");
+        }
+        logged = obstacle;
         if is_record_outdated(&shared) {
             // The incarnation is the same, so the catalogue does not treat this as a restart.
             shared.stop.run_until_cancelled(record_start(&shared, &BTreeMap::new())).await;
@@ -78,13 +88,16 @@ async fn announce_start(shared: &Shared) {
                 if record_start(shared, &table).await {
                     return;
                 }
-            } else if client::linearize(shared, PROPOSE_TIMEOUT).await.is_ok()
-                && delete_auto_delete_queues(shared, me, commit).await
-            {
+            } else if client::linearize(shared, PROPOSE_TIMEOUT).await.is_ok() {
+                if minimum_format::stop_if_held_back(shared) {
+                    return;
+                }
                 // Clients are served only after the start is recorded, so all queues found until then belong
                 // to a previous run.
-                cleaned_up = true;
-                continue;
+                cleaned_up = delete_auto_delete_queues(shared, me, commit).await;
+                if cleaned_up {
+                    continue;
+                }
             }
         }
         tokio::select! {

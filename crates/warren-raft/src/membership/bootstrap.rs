@@ -151,6 +151,7 @@ async fn discover(shared: &Arc<Shared>, started: Instant) -> Result<(), StoreErr
             Err(HelloError::ConnectionRefused { .. } | HelloError::Unreachable { .. }) => {}
             Err(
                 error @ (HelloError::Protocol { .. }
+                | HelloError::OlderRelease(_)
                 | HelloError::Unauthenticated { .. }
                 | HelloError::OtherCluster { .. }
                 | HelloError::Refused { .. }

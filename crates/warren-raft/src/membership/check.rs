@@ -2,7 +2,8 @@
 //!
 //! A node that was removed while it was down learns that from any member, or from its seeds if it knows no member. A
 //! node whose data directory belongs to another cluster, or is a copy of one in use, is rejected by every peer. Such a
-//! node exits with the reason, because it can serve no client and would otherwise appear to hang.
+//! node exits with the reason, because it can serve no client and would otherwise appear to hang. So does a node whose
+//! cluster still runs a release from which there is no rolling upgrade.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use warren_types::{GroupId, NodeId};
 
 use crate::context::Shared;
 use crate::kind;
+use crate::membership::minimum_format;
 use crate::runtime;
 
 /// Interval between checks while a problem persists.
@@ -56,6 +58,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             match handshake_with_peers(&shared).await {
                 Handshakes::Accepted => (greeted, refused_since) = (true, None),
                 Handshakes::NoResponse => refused_since = None,
+                Handshakes::OlderCluster(reason) => return shared.fail(&reason),
                 Handshakes::Refused(reason) => {
                     let since = *refused_since.get_or_insert_with(Instant::now);
                     if since.elapsed() >= REJECTION_TIMEOUT {
@@ -132,6 +135,8 @@ enum Handshakes {
     NoResponse,
     /// Every peer that responded rejected this node.
     Refused(String),
+    /// The cluster is below the minimum log format, and only nodes of an older release have responded.
+    OlderCluster(String),
 }
 
 async fn handshake_with_peers(shared: &Shared) -> Handshakes {
@@ -146,7 +151,7 @@ async fn handshake_with_peers(shared: &Shared) -> Handshakes {
     }
     let greetings = futures_util::future::join_all(addresses.iter().map(|to| shared.peers.hello(to))).await;
     let own = shared.peers.own_hello();
-    let (mut accepted, mut reason) = (false, None);
+    let (mut accepted, mut reason, mut older) = (false, None, None);
     for greeting in greetings {
         match greeting {
             Ok(hello) if hello.node == own.node => {}
@@ -161,6 +166,7 @@ async fn handshake_with_peers(shared: &Shared) -> Handshakes {
             Err(error @ (HelloError::Refused { .. } | HelloError::OtherCluster { .. })) => {
                 reason = Some(error.to_string());
             }
+            Err(HelloError::OlderRelease(text)) => older = Some(text),
             Err(
                 HelloError::ConnectionRefused { .. }
                 | HelloError::Unreachable { .. }
@@ -170,9 +176,11 @@ async fn handshake_with_peers(shared: &Shared) -> Handshakes {
             ) => {}
         }
     }
-    match reason {
+    let is_upgraded = minimum_format::is_reached(shared, &shared.catalogue.read());
+    match (older.filter(|_| !is_upgraded), reason) {
         _ if accepted => Handshakes::Accepted,
-        Some(reason) => Handshakes::Refused(reason),
-        None => Handshakes::NoResponse,
+        (Some(older), _) => Handshakes::OlderCluster(older),
+        (None, Some(reason)) => Handshakes::Refused(reason),
+        (None, None) => Handshakes::NoResponse,
     }
 }

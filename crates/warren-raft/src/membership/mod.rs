@@ -9,6 +9,7 @@ pub(crate) mod controller;
 pub(crate) mod evacuation;
 pub(crate) mod evacuation_state;
 pub(crate) mod failed_nodes;
+pub(crate) mod minimum_format;
 pub(crate) mod rebalance;
 pub(crate) mod rejoin;
 pub(crate) mod relocation;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use warren_catalogue::Feature;
 use warren_rpc::PeerStatus;
 use warren_store::{Pace, Replica, StoreError};
 use warren_types::{Condition, GroupId, LogIndex, NodeId};
@@ -14,6 +13,7 @@ use crate::apply::Machine;
 use crate::apply::progress::Progress;
 use crate::blocking;
 use crate::context::Shared;
+use crate::membership::minimum_format;
 use crate::election::peer_health;
 use crate::group::Group;
 use crate::storage::background_checkpoint;
@@ -83,9 +83,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Lets the store use body files if every node supports them.
+/// Lets the store use body files. A node that has refused to serve must leave its data readable by its former release.
 pub(crate) fn enable_body_files(shared: &Shared) {
-    shared.store.enable_body_files(shared.catalogue.read().supports(Feature::BodyFiles));
+    shared.store.enable_body_files(minimum_format::is_reached(shared, &shared.catalogue.read()));
 }
 
 async fn delete_body_files(shared: &Shared, pace: Pace) -> Result<(), StoreError> {

@@ -5,7 +5,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use warren_catalogue::Feature;
 use warren_proto::shard::{Op, Record};
 use warren_raft::CompactionProgress;
 use warren_types::{QueueId, ShardId};
@@ -51,7 +50,7 @@ fn a_dropped_queue_leaves_every_file_at_the_next_routine_compaction() {
 fn a_compaction_right_after_the_start_puts_bodies_into_body_files() {
     let world = TestCluster::formed(3);
     let node = world.node(0);
-    wait_for("body files may be used", || node.raft.catalogue().read().supports(Feature::BodyFiles));
+    wait_for("body files may be used", || node.raft.has_minimum_format(&node.raft.catalogue().read()));
     world.publish(SHARD, 5, 1..=100, 10_000);
     // As in a store that has just been opened.
     node.store.enable_body_files(false);

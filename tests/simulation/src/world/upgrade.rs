@@ -8,8 +8,8 @@ use warren_store::simulation::set_max_log_format;
 use super::{FORMATION_TIMEOUT_MS, World};
 use crate::machine::Machine;
 
-/// The format of 0.2.0, so that a hold also turns off the features of all later ones.
-const HELD_FORMAT: u32 = 9;
+/// The format of the previous release.
+const HELD_FORMAT: u32 = LOG_FORMAT - 1;
 /// How often the nodes' formats are inspected, and a request is repeated.
 const POLL_INTERVAL_MS: u64 = 200;
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use warren_api::UpgradeStatus;
 use warren_broker::admin::{LOG_FORMAT, ParameterRecord, Role, UPGRADE_HOLD};
+use warren_types::log_format::MINIMUM_LOG_FORMAT;
 
 use crate::api::ApiRequest;
 use crate::error::ApiError;
@@ -56,7 +57,7 @@ impl ApiRequest<'_> {
         let (formats, own_name) = (self.admin.log_formats(), self.admin.node_name());
         // A member that this node has replaced can have the same name.
         let own = formats.announced.iter().filter(|(name, _)| *name == own_name);
-        own.map(|(_, format)| *format).min().is_some_and(|format| format > formats.enabled)
+        own.map(|(_, format)| *format).min().is_some_and(|format| format > formats.enabled.max(MINIMUM_LOG_FORMAT))
     }
 
     pub(crate) async fn finalize_upgrade(&self) -> Result<Reply, ApiError> {
