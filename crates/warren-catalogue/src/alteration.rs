@@ -15,7 +15,6 @@ use warren_types::{
 use crate::arguments::{QUEUE_TYPE, same_value, text, validate_queue_arguments, without};
 use crate::deduplication;
 use crate::equivalence::same_arguments;
-use crate::feature::{Awaiting, Feature};
 use crate::kinds::{QueueKind, check_new_queue};
 use crate::names::{amqp_error, is_hidden, is_internal, queue_resource};
 use crate::state::Catalogue;
@@ -60,7 +59,6 @@ impl Catalogue {
         now: UnixMillis,
     ) -> Result<AlterQueue, AmqpError> {
         let refused = |reason: String| refusal(queue, &reason);
-        self.check_supports_alterations()?;
         self.check_alterable(queue).map_err(refused)?;
         let (from, finish) = (FieldTable::clone(&queue.arguments), alteration.finish);
         let mut to = new_arguments(queue, alteration).map_err(refused)?;
@@ -80,21 +78,6 @@ impl Catalogue {
         }
         let old = OldDeclaration { arguments: from.clone(), replaced_at: now, last_used_at: None };
         Ok(AlterQueue { queue: queue.id, from, to, old: vec![old], finish })
-    }
-
-    /// Checks that every node supports alterations.
-    ///
-    /// # Errors
-    /// Returns 406 with what must happen first.
-    pub fn check_supports_alterations(&self) -> Result<(), AmqpError> {
-        match self.require(Feature::QueueAlterations) {
-            // A new cluster may import its definitions before any node's start is recorded.
-            Ok(()) | Err(Awaiting::ClusterStart) => Ok(()),
-            Err(awaiting) => {
-                let text = format!("queues cannot be altered or have old declarations until {awaiting}");
-                Err(amqp_error(ReplyCode::PreconditionFailed, text))
-            }
-        }
     }
 
     fn check_alterable(&self, queue: &QueueSpec) -> Result<(), String> {

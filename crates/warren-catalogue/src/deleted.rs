@@ -7,8 +7,7 @@ use std::sync::Arc;
 use warren_proto::catalogue::{DeletedQueue, Deletion};
 use warren_types::history::HistoryLimits;
 use warren_types::parking::ParkedLimits;
-use warren_types::queue_arguments::PolicyKey;
-use warren_types::{Feature, QueueHost, QueueId, QueueSpec, UnixMillis};
+use warren_types::{QueueHost, QueueId, QueueSpec, UnixMillis};
 
 use crate::arguments::is_stream;
 use crate::state::Catalogue;
@@ -63,7 +62,7 @@ impl Catalogue {
     /// Returns whether a current or deleted queue records a history that can be read.
     #[must_use]
     pub fn has_history(&self, id: QueueId) -> bool {
-        self.supports(Feature::History) && self.history_limits(id).is_some()
+        self.history_limits(id).is_some()
     }
 
     /// Returns whether a current or deleted queue may have entries. Only its shard knows whether it has some from a
@@ -71,27 +70,22 @@ impl Catalogue {
     #[must_use]
     pub fn may_have_history(&self, id: QueueId) -> bool {
         self.current_or_deleted_queue(id).is_some_and(|spec| {
-            let outlasts_policy = self.supports(Feature::ExactReplays) && !is_stream(&spec.arguments);
-            matches!(spec.host, QueueHost::Shard(_)) && (outlasts_policy || self.has_history(id))
+            matches!(spec.host, QueueHost::Shard(_)) && (!is_stream(&spec.arguments) || self.has_history(id))
         })
     }
 
     /// Returns what to put into the command that deletes a queue, if the queue has a history.
     #[must_use]
     pub fn deletion(&self, id: QueueId, user: &str, time: UnixMillis) -> Option<Deletion> {
-        let limits = Some(self.history_limits(id)?).filter(|_| self.supports(Feature::ExactReplays));
+        let limits = Some(self.history_limits(id)?);
         Some(Deletion { user: user.to_owned(), time, limits, keeps_parked: false })
     }
 
     /// Returns the time until which a deleted queue can be restored, under the current policies.
     #[must_use]
     pub fn restorable_until(&self, deleted: &DeletedQueue) -> UnixMillis {
-        match self.limits_of_deleted(deleted) {
-            Some(limits) => UnixMillis(deleted.deletion.time.0.saturating_add(limits.ttl_ms)),
-            None if self.supports(Feature::History) => UnixMillis(0),
-            // The limits are unknown while the feature is suspended.
-            None => UnixMillis(u64::MAX),
-        }
+        let until = |limits: HistoryLimits| deleted.deletion.time.0.saturating_add(limits.ttl_ms);
+        UnixMillis(self.limits_of_deleted(deleted).map_or(0, until))
     }
 
     /// Keeps a queue that is about to be deleted.
@@ -140,18 +134,5 @@ impl Catalogue {
         }
         // This makes the leaders check their histories, and erase those that no queue has any more.
         self.settings_revision = self.revision.saturating_add(1);
-    }
-
-    /// Whether there is a deleted queue, or a queue or policy that sets up a history.
-    pub(crate) fn stores_history(&self) -> bool {
-        let mut policies =
-            self.vhosts.keys().flat_map(|name| self.policies(name, false).chain(self.policies(name, true)));
-        // Earlier releases store the argument as an unknown one.
-        let knows_argument = || self.common_log_format() >= Feature::History.log_format();
-        !self.deleted_queues.is_empty()
-            || (self.queue_index.has_history_argument() && knows_argument())
-            || policies.any(|policy| {
-                PolicyKey::all_in(&policy.definition).any(|(_, key)| key.feature == Some(Feature::History))
-            })
     }
 }

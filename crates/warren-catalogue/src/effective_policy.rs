@@ -27,7 +27,7 @@ impl Catalogue {
     #[must_use]
     pub fn queue_policy(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
         let vhost = self.vhosts.get(&queue.vhost);
-        vhost.map(|vhost| vhost.policies.for_queue(queue, self.supports(Feature::Groups))).unwrap_or_default()
+        vhost.map(|vhost| vhost.policies.for_queue(queue)).unwrap_or_default()
     }
 
     /// Returns the policies in effect for an exchange. Each call matches the name against every policy of the
@@ -42,9 +42,7 @@ impl Catalogue {
     pub fn matching_policies(&self, vhost: &str, object: Resource<'_>) -> Option<Vec<String>> {
         let vhost = self.vhosts.get(vhost)?;
         Some(match object {
-            Resource::Queue(name) => {
-                vhost.policies.matching_queue(vhost.queue(name)?, self.supports(Feature::Groups))
-            }
+            Resource::Queue(name) => vhost.policies.matching_queue(vhost.queue(name)?),
             Resource::Exchange(name) => vhost.policies.matching_exchange(name),
         })
     }
@@ -52,7 +50,7 @@ impl Catalogue {
     /// Returns the policies whose pattern matches a queue, but which do not apply to it.
     pub(crate) fn skipped_policies(&self, queue: &QueueSpec) -> Vec<SkippedPolicy> {
         let vhost = self.vhosts.get(&queue.vhost);
-        vhost.map(|vhost| vhost.policies.skipped(queue, self.supports(Feature::Groups))).unwrap_or_default()
+        vhost.map(|vhost| vhost.policies.skipped(queue)).unwrap_or_default()
     }
 
     /// A queue's arguments merged with its policies. If both set a key, RabbitMQ's precedence rule
@@ -100,8 +98,7 @@ impl Catalogue {
     /// there is no conflict. Of several conflicts, it describes the first.
     #[must_use]
     pub fn policy_conflict(&self, queue: &QueueSpec) -> Option<String> {
-        let supports_groups = self.supports(Feature::Groups);
-        if let Some(conflict) = self.vhosts.get(&queue.vhost)?.policies.conflict(queue, supports_groups) {
+        if let Some(conflict) = self.vhosts.get(&queue.vhost)?.policies.conflict(queue) {
             return Some(conflict);
         }
         if let Some((key, cause)) = unusable_arguments(&queue.arguments).next() {
@@ -123,10 +120,8 @@ impl Catalogue {
     }
 
     pub(crate) fn merged_arguments(&self, queue: &QueueSpec) -> FieldTable {
-        let (vhost, supports_groups) = (self.vhosts.get(&queue.vhost), self.supports(Feature::Groups));
-        let policy = vhost
-            .map(|vhost| vhost.policies.definition_in_effect(queue, supports_groups))
-            .unwrap_or_default();
+        let vhost = self.vhosts.get(&queue.vhost);
+        let policy = vhost.map(|vhost| vhost.policies.definition_in_effect(queue)).unwrap_or_default();
         with_policy(&usable_arguments(&queue.arguments), &policy, QueueKind::of(&queue.arguments))
     }
 }

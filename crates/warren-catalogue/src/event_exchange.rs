@@ -26,7 +26,7 @@ mod tests {
     use warren_types::NodeId;
 
     use super::*;
-    use crate::{Catalogue, Feature};
+    use crate::Catalogue;
 
     fn accepts(formats: &[u32], exchange: ExchangeRecord) -> bool {
         let mut catalogue = Catalogue::new();
@@ -50,8 +50,8 @@ mod tests {
     }
 
     #[test]
-    fn the_event_exchange_is_accepted_only_once_every_node_is_upgraded() {
-        let (old, new) = (Feature::EventExchange.log_format() - 1, Feature::EventExchange.log_format());
+    fn an_old_log_declares_the_event_exchange_only_from_format_6_on() {
+        let (old, new) = (5, 6);
         assert!(accepts(&[new, new], event_exchange()));
         assert!(!accepts(&[new, old], event_exchange()));
         assert!(!accepts(&[], event_exchange()));

@@ -32,17 +32,6 @@ pub enum Awaiting<'a> {
     Finalization,
 }
 
-impl Awaiting<'_> {
-    /// Returns the error text for a client of a protocol that is not enabled yet.
-    #[must_use]
-    pub fn protocol_refusal(self, protocol: &str) -> String {
-        if let Self::NodeUpgrade(node) = self {
-            return format!("node '{node}' must be upgraded before clients can use {protocol}");
-        }
-        format!("clients cannot use {protocol} until {self}")
-    }
-}
-
 impl fmt::Display for Awaiting<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -59,7 +48,7 @@ impl Catalogue {
     /// Returns whether the feature may be used.
     #[must_use]
     pub fn supports(&self, feature: Feature) -> bool {
-        self.awaiting(feature).is_none()
+        self.awaiting(feature.log_format(), feature.awaits_unannounced()).is_none()
     }
 
     /// Checks that the feature may be used.
@@ -67,19 +56,22 @@ impl Catalogue {
     /// # Errors
     /// Returns what must happen first.
     pub fn require(&self, feature: Feature) -> Result<(), Awaiting<'_>> {
-        match self.awaiting(feature) {
+        self.require_format(feature.log_format(), feature.awaits_unannounced())
+    }
+
+    /// Checks that the members and the paired cluster have announced a format.
+    pub(crate) fn require_format(&self, format: u32, awaits_unannounced: bool) -> Result<(), Awaiting<'_>> {
+        match self.awaiting(format, awaits_unannounced) {
             None => Ok(()),
-            Some(Awaiting::NodeUpgrade(_)) if self.log_format_to_announce() < feature.log_format() => {
+            Some(Awaiting::NodeUpgrade(_)) if self.log_format_to_announce() < format => {
                 Err(Awaiting::Finalization)
             }
             Some(awaiting) => Err(awaiting),
         }
     }
 
-    fn awaiting(&self, feature: Feature) -> Option<Awaiting<'_>> {
-        let format = feature.log_format();
-        let mut members =
-            self.nodes().filter(|node| feature.awaits_unannounced() || has_announced(node)).peekable();
+    pub(crate) fn awaiting(&self, format: u32, awaits_unannounced: bool) -> Option<Awaiting<'_>> {
+        let mut members = self.nodes().filter(|node| awaits_unannounced || has_announced(node)).peekable();
         if members.peek().is_none() {
             return Some(Awaiting::ClusterStart);
         }

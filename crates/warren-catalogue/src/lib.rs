@@ -29,6 +29,7 @@ mod groups;
 mod invariant;
 mod kinds;
 mod last_backup;
+mod legacy;
 mod lookup;
 mod moves;
 pub mod mqtt_sessions;

@@ -5,7 +5,6 @@
 use warren_proto::catalogue::{Command, NodeState, ShardRecord};
 use warren_types::{AmqpError, NodeId, ReplyCode, ShardId};
 
-use crate::feature::Feature;
 use crate::moves::{NodeView, place_new_shards};
 use crate::names::amqp_error;
 use crate::state::Catalogue;
@@ -25,7 +24,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// Returns a 406 error that names the cause if `total` is below the current count or above [`SHARD_COUNT_MAX`],
-    /// if a node does not support the command, or if too few nodes are reachable.
+    /// if a node has never started, or if too few nodes are reachable.
     pub fn plan_shards(
         &self,
         total: u32,
@@ -61,11 +60,6 @@ impl Catalogue {
                 Err(refusal("cannot add shards: too few nodes are reachable to form a majority".to_owned()))
             }
         }
-    }
-
-    pub(crate) fn check_nodes_support_new_shards(&self) -> Result<(), AmqpError> {
-        self.require(Feature::AddShards)
-            .map_err(|awaiting| refusal(format!("cannot add shards until {awaiting}")))
     }
 }
 

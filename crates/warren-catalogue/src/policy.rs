@@ -107,7 +107,7 @@ impl Policy {
     }
 
     /// Returns why the policy does not apply to a queue, or `None` if it does.
-    fn mismatch(&self, queue: &QueueSpec, supports_groups: bool) -> Option<Mismatch> {
+    fn mismatch(&self, queue: &QueueSpec) -> Option<Mismatch> {
         let (kind, definition) = (QueueKind::of(&queue.arguments), &self.record.definition);
         if !selects(self.record.apply_to, kind) || !self.pattern.matches(&queue.name) {
             return Some(Mismatch::OtherQueues);
@@ -117,16 +117,6 @@ impl Policy {
                 true => Mismatch::Conflict(unsupported(kind, key)),
                 false => Mismatch::OtherQueues,
             });
-        }
-        // Older nodes skip this policy, and all nodes must select the same one.
-        if !supports_groups
-            && self.record.reach == PolicyReach::Legacy
-            && kind == QueueKind::Classic
-            && !has_extension_key(definition)
-            && PolicyKey::all_in(definition).any(|(row, _)| is_linear_retry(row))
-        {
-            let cause = "classic queues support delayed retries only once every node is upgraded";
-            return Some(Mismatch::Conflict(cause.to_owned()));
         }
         // An operator policy only sets limits, which a queue must not be able to evade through a conflict.
         if self.record.operator || !self.may_conflict {
@@ -140,12 +130,7 @@ impl Policy {
     }
 
     /// Explains why the policy does not apply to a queue that its pattern matches. `winner` is the one that does.
-    fn skip_reason(
-        &self,
-        queue: &QueueSpec,
-        supports_groups: bool,
-        winner: Option<&PolicyRecord>,
-    ) -> Option<(SkipCause, String)> {
+    fn skip_reason(&self, queue: &QueueSpec, winner: Option<&PolicyRecord>) -> Option<(SkipCause, String)> {
         let (kind, PolicyRecord { name, apply_to, priority, .. }) =
             (QueueKind::of(&queue.arguments), &self.record);
         if is_exempt(queue) {
@@ -154,7 +139,7 @@ impl Policy {
         if !selects(*apply_to, kind) {
             return Some((SkipCause::OutOfScope, format!("its apply-to is {}", apply_to.as_str())));
         }
-        Some(match self.mismatch(queue, supports_groups) {
+        Some(match self.mismatch(queue) {
             Some(Mismatch::Conflict(cause)) => (SkipCause::Conflict, cause),
             Some(Mismatch::OtherQueues) => {
                 (SkipCause::QueueType, unsupported(kind, self.excluding_key(kind)?))
@@ -223,11 +208,11 @@ impl Policies {
         combine(self.select(false, applies), self.select(true, applies))
     }
 
-    pub(crate) fn for_queue(&self, queue: &QueueSpec, supports_groups: bool) -> EffectivePolicy<'_> {
+    pub(crate) fn for_queue(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
         if is_exempt(queue) {
             return EffectivePolicy::default();
         }
-        let applies = |policy: &Policy| policy.mismatch(queue, supports_groups).is_none();
+        let applies = |policy: &Policy| policy.mismatch(queue).is_none();
         let user = self.select(false, applies);
         let mut effective = combine(user, self.select(true, applies));
         // The default concurrency of 1 is the strictest, so an operator's limit must not replace it.
@@ -242,8 +227,8 @@ impl Policies {
     }
 
     /// Returns the merged definition for a queue, without the delayed retries that are not meant for its type.
-    pub(crate) fn definition_in_effect(&self, queue: &QueueSpec, supports_groups: bool) -> FieldTable {
-        let EffectivePolicy { policy, operator_policy, definition } = self.for_queue(queue, supports_groups);
+    pub(crate) fn definition_in_effect(&self, queue: &QueueSpec) -> FieldTable {
+        let EffectivePolicy { policy, operator_policy, definition } = self.for_queue(queue);
         let retries = PolicyKey::all_in(&definition).filter(|(row, _)| is_linear_retry(row));
         let retries: Vec<&str> = retries.map(|(_, key)| key.name).collect();
         if retries.is_empty() || QueueKind::of(&queue.arguments) != QueueKind::Classic {
@@ -262,8 +247,8 @@ impl Policies {
     }
 
     /// Returns the names of all user policies that match a queue.
-    pub(crate) fn matching_queue(&self, queue: &QueueSpec, supports_groups: bool) -> Vec<String> {
-        self.matching(|policy| !is_exempt(queue) && policy.mismatch(queue, supports_groups).is_none())
+    pub(crate) fn matching_queue(&self, queue: &QueueSpec) -> Vec<String> {
+        self.matching(|policy| !is_exempt(queue) && policy.mismatch(queue).is_none())
     }
 
     /// Returns the names of all user policies that match an exchange.
@@ -276,11 +261,11 @@ impl Policies {
     }
 
     /// Returns a sentence about the policy that would apply to a queue if it did not conflict with it.
-    pub(crate) fn conflict(&self, queue: &QueueSpec, supports_groups: bool) -> Option<String> {
+    pub(crate) fn conflict(&self, queue: &QueueSpec) -> Option<String> {
         if is_exempt(queue) {
             return None;
         }
-        let mismatch = |policy: &Policy| policy.mismatch(queue, supports_groups);
+        let mismatch = |policy: &Policy| policy.mismatch(queue);
         [(false, "Policy"), (true, "Operator policy")].into_iter().find_map(|(operator, kind)| {
             let best =
                 self.select(operator, |policy| !matches!(mismatch(policy), Some(Mismatch::OtherQueues)))?;
@@ -292,13 +277,13 @@ impl Policies {
     }
 
     /// Returns the policies whose pattern matches a queue, but which do not apply to it.
-    pub(crate) fn skipped(&self, queue: &QueueSpec, supports_groups: bool) -> Vec<SkippedPolicy> {
+    pub(crate) fn skipped(&self, queue: &QueueSpec) -> Vec<SkippedPolicy> {
         let mut skipped = Vec::new();
         for operator in [false, true] {
-            let winner = self.select(operator, |policy| policy.mismatch(queue, supports_groups).is_none());
+            let winner = self.select(operator, |policy| policy.mismatch(queue).is_none());
             for (name, policy) in self.by_kind(operator) {
                 if policy.matches_name(&queue.name)
-                    && let Some((cause, reason)) = policy.skip_reason(queue, supports_groups, winner)
+                    && let Some((cause, reason)) = policy.skip_reason(queue, winner)
                 {
                     skipped.push(SkippedPolicy { operator, name: name.clone(), cause, reason });
                 }

@@ -8,51 +8,17 @@ use warren_proto::catalogue::{ApplyTo, PolicyReach, PolicyRecord};
 use warren_types::queue_arguments::{Argument, PolicyKey, QueueKind};
 
 use crate::groups::arguments::{has_extension_key, is_linear_retry};
-use crate::{Awaiting, Catalogue, Feature, pcre};
+use crate::{Catalogue, pcre};
 
 impl Catalogue {
-    /// Returns the reach to propose for a policy that an operator sets. A policy for which the rules agree keeps the
-    /// old format, so that it does not rule out a downgrade.
+    /// Returns the reach to propose for a policy that an operator sets. A policy for which the rules agree keeps the legacy
+    /// one, so that setting it again changes nothing.
     #[must_use]
     pub fn reach_for(&self, policy: &PolicyRecord) -> PolicyReach {
         let has_new_key = policy.operator
             && PolicyKey::all_in(&policy.definition)
                 .any(|(_, key)| key.operator.is_some() && !key.legacy_operator);
-        if (has_new_key || rules_differ(policy)) && self.may_store_new_routing() {
-            PolicyReach::RabbitMq
-        } else {
-            PolicyReach::Legacy
-        }
-    }
-
-    /// A new cluster may import definitions before its nodes have announced their formats.
-    /// An older node that joins disables the feature, but it cannot read a catalogue that already uses it.
-    pub(crate) fn may_store_new_routing(&self) -> bool {
-        matches!(self.require(Feature::RabbitMqRouting), Ok(()) | Err(Awaiting::ClusterStart))
-            || self.stores_new_routing()
-    }
-
-    /// Returns the log format that a node needs to read the definitions, if it is newer than `format`.
-    #[must_use]
-    pub fn stored_format_above(&self, format: u32) -> Option<u32> {
-        let lacks = |feature: Feature| (format < feature.log_format()).then(|| feature.log_format());
-        lacks(Feature::Slots)
-            .filter(|_| self.queue_index.uses_further_slots())
-            .or_else(|| lacks(Feature::QueueAlterations).filter(|_| !self.altered_queues.is_empty()))
-            .or_else(|| lacks(Feature::RabbitMqRouting).filter(|_| self.stores_new_definitions()))
-    }
-
-    /// Whether releases before log format 10 would misread a policy, an exchange, a limit or a deleted queue.
-    pub(crate) fn stores_new_definitions(&self) -> bool {
-        self.stores_new_routing() || self.publish_limits().next().is_some() || self.stores_history()
-    }
-
-    pub(crate) fn stores_new_routing(&self) -> bool {
-        self.vhosts.iter().any(|(name, vhost)| {
-            let mut policies = self.policies(name, false).chain(self.policies(name, true));
-            policies.any(|policy| policy.reach == PolicyReach::RabbitMq)
-                || vhost.exchanges.values().any(|exchange| exchange.record.hashing.is_new_format())
-        })
+        if has_new_key || rules_differ(policy) { PolicyReach::RabbitMq } else { PolicyReach::Legacy }
     }
 }
 

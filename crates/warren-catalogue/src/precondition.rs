@@ -2,13 +2,13 @@
 //! the check that counts is the one when it is applied.
 
 use warren_proto::catalogue::{Command, Precondition};
-use warren_types::{AmqpError, Feature, NodeId, QueueHost, QueueId, ReplyCode};
+use warren_types::{AmqpError, NodeId, QueueHost, QueueId, ReplyCode};
 
 use crate::names::amqp_error;
 use crate::state::Catalogue;
 
 impl Catalogue {
-    /// Attaches preconditions to a command. While a node runs an older release, they are checked only now.
+    /// Attaches preconditions to a command.
     ///
     /// # Errors
     /// Returns 406 if one of them has already failed.
@@ -18,7 +18,7 @@ impl Catalogue {
         command: Command,
     ) -> Result<Command, AmqpError> {
         self.check_preconditions(&preconditions)?;
-        if preconditions.is_empty() || !self.supports(Feature::Preconditions) {
+        if preconditions.is_empty() {
             return Ok(command);
         }
         Ok(Command::Conditional { preconditions, command: Box::new(command) })

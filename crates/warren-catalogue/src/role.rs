@@ -5,7 +5,6 @@ use warren_proto::catalogue::{Command, ParameterRecord};
 use warren_proto::standby::{Pairing, Role};
 use warren_types::{AmqpError, ReplyCode};
 
-use crate::feature::Feature;
 use crate::names::{amqp_error, is_local_parameter};
 use crate::source::Source;
 use crate::state::Catalogue;
@@ -103,12 +102,6 @@ impl Catalogue {
         let Command::DeleteQueue { queue, .. } = command else { return false };
         self.keeps_auto_delete_queues()
             && self.queue_by_id(*queue).is_some_and(|spec| spec.durable && spec.auto_delete)
-    }
-
-    /// Returns whether a promotion keeps durable auto-delete queues until they have had a new consumer.
-    #[must_use]
-    pub fn keeps_auto_delete_queues(&self) -> bool {
-        self.supports(Feature::Takeover)
     }
 
     pub(crate) fn stored_pairing(&self) -> Option<Pairing> {

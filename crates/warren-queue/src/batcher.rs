@@ -20,7 +20,7 @@ use warren_types::parking::ParkCause;
 use warren_types::{Message, MessageFormat, Position, PositionRange, QueueId, RequestId, SessionId};
 
 pub(crate) use self::completions::Completions;
-pub(crate) use self::history::{Archives, omit_newer_fields};
+pub(crate) use self::history::Archives;
 use self::history::{PendingHistory, PendingPark, PendingReplay};
 pub(crate) use self::removals::{group_by_lane, purged_ranges};
 use self::removals::{merge_ranges, rank, settle_reason};

@@ -30,7 +30,7 @@ pub trait QueueDirectory {
         false
     }
 
-    /// Whether a stream may be stored in segments, which every node must support.
+    /// Whether a stream may be stored in segments.
     fn allows_segments(&self, _id: QueueId) -> bool {
         false
     }
@@ -40,33 +40,8 @@ pub trait QueueDirectory {
         true
     }
 
-    /// Whether every node restores the order of consumers and the counts of returned messages when it takes over.
-    fn supports_takeover(&self) -> bool {
-        true
-    }
-
-    /// Whether every node can apply the operation that lowers a delivered mark.
-    fn supports_unreserve(&self) -> bool {
-        true
-    }
-
-    /// Whether every node reads the mark that keeps a backlog in order when priorities start or stop applying.
-    fn supports_order_marks(&self) -> bool {
-        true
-    }
-
-    /// Whether every node completes a deletion that an earlier leader has stored.
-    fn supports_stored_deletions(&self) -> bool {
-        true
-    }
-
-    /// Whether every node records a history's limits, and respects its pins.
-    fn supports_exact_replays(&self) -> bool {
-        true
-    }
-
-    /// Whether every node can read the state that groups, pauses and retries store.
-    fn supports_groups(&self) -> bool {
+    /// Whether a shard stores its decisions to delete queues. Only a bug that the simulator injects turns this off.
+    fn stores_deletions(&self) -> bool {
         true
     }
     /// Whether the queue honours `x-opt-delivery-time`. The broker's own queues do not.

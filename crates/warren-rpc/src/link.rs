@@ -68,7 +68,9 @@ pub(crate) async fn handshake(
         }
         (Some(_) | None, Some(_) | None) => {
             let probe = Box::pin(release::probe(client, shared));
-            release::check(shared, &theirs.name, log_format, probe).await.map_err(HelloError::OlderRelease)?;
+            release::check(shared, &theirs.name, log_format, probe)
+                .await
+                .map_err(HelloError::OlderRelease)?;
             Ok(theirs)
         }
     }

@@ -2,7 +2,6 @@
 //! earlier claims and whose clock is behind.
 
 use warren_proto::catalogue::{Command, ParameterRecord};
-use warren_types::Feature;
 
 use super::Broker;
 
@@ -25,11 +24,8 @@ impl Broker {
     }
 
     /// Ensures that every later claim has a higher timestamp than `since`, a claim of this node. Only then may its holder
-    /// override what is done under lower timestamps. Returns false if that has failed, or a node runs an older release.
+    /// override what is done under lower timestamps. Returns false if that has failed.
     pub async fn raise_claim_floor(&self, since: u64) -> bool {
-        if !self.catalogue().read().supports(Feature::Preconditions) {
-            return false;
-        }
         let mut floor = self.raised_claim_floor.lock().await;
         if *floor < since {
             // One write covers all clients that have reconnected so far.

@@ -281,16 +281,13 @@ impl Broker {
         self.catalogue().read().check_nodes_support(&command)?;
         if let Command::DeclareQueue(declare) = &mut command {
             warren_catalogue::store_default_scope(self.default_deduplication_scope(), &mut declare.arguments);
-            if let Some(actor) = crate::audit::Actor::current()
-                && self.catalogue().read().supports(warren_catalogue::Feature::QueueDeclarers)
-            {
+            if let Some(actor) = crate::audit::Actor::current() {
                 declare.user.clone_from(&actor.user);
             }
             if declare.durable {
                 declare.avoid = self.shards_to_avoid();
             }
-            let is_transient = !declare.durable || declare.exclusive.is_some();
-            if is_transient && self.catalogue().read().supports(warren_catalogue::Feature::Slots) {
+            if !declare.durable || declare.exclusive.is_some() {
                 declare.slot = crate::queues::slots::choose(declare);
             }
         }
@@ -347,13 +344,9 @@ impl Broker {
     }
 
     /// Returns the shards that a new queue should avoid because they have no leader or are blocked by an
-    /// alarm. Returns no shards while any node runs an older release, because that node would place the queue
-    /// differently.
+    /// alarm.
     fn shards_to_avoid(&self) -> Vec<ShardId> {
         let catalogue = self.catalogue().read();
-        if !catalogue.supports(warren_catalogue::Feature::ShardAvoidance) {
-            return Vec::new();
-        }
         let leads = |node| self.is_reachable(node);
         let shards = catalogue.shards().map(|shard| shard.shard);
         let serves = |shard: &ShardId| {
@@ -386,7 +379,9 @@ impl Broker {
     /// this node may serve.
     pub(crate) fn is_announced(&self) -> bool {
         let catalogue = self.catalogue().read();
-        self.is_start_recorded(&catalogue) && self.raft().has_minimum_format(&catalogue) && !self.events.awaits_event_exchange(&catalogue)
+        self.is_start_recorded(&catalogue)
+            && self.raft().has_minimum_format(&catalogue)
+            && !self.events.awaits_event_exchange(&catalogue)
     }
 
     /// Waits until the cluster has recorded this node's start. Until then its catalogue may be stale or

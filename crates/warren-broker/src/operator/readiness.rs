@@ -56,7 +56,9 @@ impl Readiness {
         if !broker.is_announced() {
             let catalogue = broker.catalogue().read();
             let obstacle = catalogue.upgrade_obstacle().filter(|_| broker.is_start_recorded(&catalogue));
-            return Err(obstacle.unwrap_or_else(|| "the cluster has not yet recorded this node's start".into()));
+            return Err(
+                obstacle.unwrap_or_else(|| "the cluster has not yet recorded this node's start".into())
+            );
         }
         if standby.is_checking.load(Ordering::Acquire) {
             return Err(String::from("this node is asking the other cluster which one is the primary"));

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::{Fuse, FusedFuture as _, FutureExt as _};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-use warren_catalogue::{Catalogue, Feature, QueueKind, holding_exchange, is_hidden};
+use warren_catalogue::{Catalogue, QueueKind, holding_exchange, is_hidden};
 use warren_message::{Death, Lineage, dead_letter};
 use warren_queue::{DeadLetterFailure, PositionSet};
 use warren_types::history::MessageOrigin;
@@ -335,11 +335,10 @@ fn route(catalogue: &Catalogue, job: &DeadLetterJob, time: u64) -> Option<Destin
     let mut targeted = set.iter().filter(is_public).chain(set.histories()).peekable();
     targeted.peek()?;
     let mut counted = dead.message.clone();
-    let failures = if failures > 0 && catalogue.supports(Feature::DeadLetterFailures) { failures } else { 0 };
     // A refused publish has no position, and gets no entry in the history.
     let has_entry = settings.history.is_some() && letter.position.0 > 0;
     let own = has_entry.then_some(MessageOrigin { queue: letter.queue, position: letter.position });
-    let origin = earlier.origin.or(own).filter(|_| catalogue.supports(Feature::ExactReplays));
+    let origin = earlier.origin.or(own);
     Lineage { failures, origin }.put(&mut counted.properties);
     let for_queues = MessageVariants::new(counted, set.delays());
     let for_streams = MessageVariants::new(dead.message.clone(), set.delays());

@@ -35,7 +35,7 @@ pub(super) async fn complete(
     let unused = (1..=shards).filter(|shard| *shard as usize >= copied);
     items.extend(unused.map(|group| Item { group, payload: reset.clone(), ..Item::default() }));
     // In a planned promotion, the primary's seals have done this.
-    if progress.outcome() == Outcome::Forced && cluster.catalogue().read().keeps_auto_delete_queues() {
+    if progress.outcome() == Outcome::Forced {
         let reset = Record { ops: vec![Op::Import(Import::ResetUsage)], ..Record::default() }.encode();
         items.extend((1..=shards).map(|group| Item { group, payload: reset.clone(), ..Item::default() }));
     }

@@ -126,7 +126,9 @@ fn check_primary(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
 fn check_format(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
     let needed = standby.broker.catalogue().read().enabled_log_format().max(MINIMUM_LOG_FORMAT);
     if fetch.log_format < needed {
-        return Err(format!("the primary's definitions need log format {needed}; upgrade every node of the standby"));
+        return Err(format!(
+            "the primary's definitions need log format {needed}; upgrade every node of the standby"
+        ));
     }
     Ok(())
 }
@@ -150,8 +152,6 @@ async fn admit(standby: &StandbyNode, fetch: &Fetch) -> Result<(), String> {
             .change_pairing(fetch.epoch, Change::Update(update))
             .await
             .map_err(|error| error.text)?;
-        // Newer definitions were allowed until that change.
-        check_format(standby, fetch)?;
     }
     Ok(())
 }

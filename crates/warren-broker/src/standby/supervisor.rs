@@ -155,8 +155,7 @@ async fn hold(
         ShardDuty::Seal(wanted) | ShardDuty::Follow(wanted) => {
             if seal < wanted {
                 // The consumers are gone, so both clusters must keep the auto-delete queues until they return.
-                let resets_usage = matches!(duty, ShardDuty::Seal(_))
-                    && standby.broker.catalogue().read().keeps_auto_delete_queues();
+                let resets_usage = matches!(duty, ShardDuty::Seal(_));
                 writer
                     .seal(wanted, Vec::from_iter(resets_usage.then_some(Op::Import(Import::ResetUsage))))
                     .await?;

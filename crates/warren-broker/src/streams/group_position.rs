@@ -30,13 +30,9 @@ impl GroupPosition {
 
     /// Fences the previous active member, and returns the offset that `next` stands for.
     pub(crate) async fn take_over(&self) -> Result<u64, AmqpError> {
-        let own = *self.unsent.lock();
         self.owner.claim().await?;
-        let (recorded, end) = self.owner.position().await?;
-        Ok(match self.owner.is_supported() {
-            true => recorded.unwrap_or(0).max(*self.since.lock()),
-            false => own.unwrap_or(end),
-        })
+        let (recorded, _) = self.owner.position().await?;
+        Ok(recorded.unwrap_or(0).max(*self.since.lock()))
     }
 
     /// Notes the first offset that the member has not received.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::BoxFuture;
-use warren_catalogue::{Feature, is_stream};
+use warren_catalogue::is_stream;
 use warren_proto::stream::status_request::Extra;
 use warren_types::chunk::{OwnerKind, StoredOffset};
 use warren_types::connection::SINGLE_CHANNEL;
@@ -54,12 +54,6 @@ impl StreamOwner {
         is_stream(&spec.arguments).then(|| Self::new(streams, &spec, OwnerKind::Shovel, name.as_bytes()))
     }
 
-    /// Whether every node supports owners.
-    #[must_use]
-    pub fn is_supported(&self) -> bool {
-        self.streams.cluster.catalogue().read().supports(Feature::StreamOwners)
-    }
-
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Relaxed)
     }
@@ -95,10 +89,8 @@ impl StreamOwner {
 
     /// Joins an epoch, and starts it unless a later one has started.
     pub(crate) async fn raise_epoch(&self, epoch: u64) -> Result<(), AmqpError> {
-        if self.is_supported() {
-            self.epoch.store(epoch, Ordering::Relaxed);
-            self.send(StoredOffset { reference: &self.reference, offset: epoch, is_producer: true }).await;
-        }
+        self.epoch.store(epoch, Ordering::Relaxed);
+        self.send(StoredOffset { reference: &self.reference, offset: epoch, is_producer: true }).await;
         await_writes(&self.streams, &self.spec).await
     }
 
@@ -131,7 +123,7 @@ impl StreamOwner {
             PublishToken { connection: ConnectionId(0), channel: SINGLE_CHANNEL, opening: 0, number: 0 };
         let publish = SessionPublish { queues: vec![self.spec.id], message, ..SessionPublish::default() };
         let input = SessionInput::publish(vec![(token, publish)]);
-        self.is_supported() && self.streams.sessions.get(self.spec.host).inputs().send(input).await.is_ok()
+        self.streams.sessions.get(self.spec.host).inputs().send(input).await.is_ok()
     }
 }
 

@@ -5,10 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use warren_catalogue::{Catalogue, Feature};
 use warren_proto::stream::{Consumer, Owner, Publisher};
 use warren_rpc::Throttle;
-use warren_types::{AmqpError, ConnectionId, QueueSpec, ReplyCode, ShardId};
+use warren_types::{ConnectionId, QueueSpec, ShardId};
 
 use crate::cluster::Cluster;
 use crate::session::Sessions;
@@ -46,14 +45,4 @@ pub(crate) struct ListedConsumer {
     pub(crate) stream: Arc<QueueSpec>,
     /// The first offset that has been neither delivered nor skipped by the filter.
     pub(crate) next: u64,
-}
-
-/// Checks that every node can store chunks. An older one would give a whole chunk a single position.
-///
-/// # Errors
-/// Returns 541 with the name of a node that runs an older release.
-pub(crate) fn check_upgraded(catalogue: &Catalogue) -> Result<(), AmqpError> {
-    catalogue.require(Feature::StreamProtocol).map_err(|awaiting| {
-        AmqpError::new(ReplyCode::InternalError, awaiting.protocol_refusal("the stream protocol"))
-    })
 }

@@ -7,14 +7,14 @@ use warren_types::stream::StreamOffset;
 use warren_types::{AmqpError, Position, QueueSpec};
 
 use super::rpc::{call_leader, stream_id};
-use super::state::{Streams, check_upgraded};
+use super::state::Streams;
 use crate::session::ask::{LEADER_TIMEOUT, ask, leader_timeout};
 
 impl Streams {
     /// Returns a stream's offsets and size, with its producers and stored offsets.
     ///
     /// # Errors
-    /// Returns 404 if the stream has been deleted, or 541 if its leader does not respond or a node needs an upgrade.
+    /// Returns 404 if the stream has been deleted, or 541 if its leader does not respond.
     pub async fn stream_status(&self, spec: &QueueSpec) -> Result<Status, AmqpError> {
         Box::pin(status(self, spec, Some(Extra::References(true)))).await
     }
@@ -41,7 +41,6 @@ pub(crate) async fn status(
     spec: &QueueSpec,
     extra: Option<Extra>,
 ) -> Result<Status, AmqpError> {
-    check_upgraded(&streams.cluster.catalogue().read())?;
     await_writes(streams, spec).await?;
     let request = request::Kind::Status(StatusRequest { stream: stream_id(spec), extra });
     let retried = async {

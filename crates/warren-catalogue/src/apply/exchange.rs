@@ -24,8 +24,7 @@ impl Catalogue {
         declared: &ExchangeRecord,
     ) -> Result<Effect, AmqpError> {
         check_not_default_exchange(&declared.name)?;
-        // Older releases refuse its name, so this one must too while they are members, or the replicas would diverge.
-        let is_event_exchange = *declared == event_exchange() && self.supports(Feature::EventExchange);
+        let is_event_exchange = *declared == event_exchange() && self.accepts_event_exchange();
         let state = self.vhosts.get_mut(vhost).ok_or_else(|| no_vhost(vhost))?;
         if let Some(existing) = state.exchanges.get(declared.name.as_str()) {
             check_exchange_equivalence(vhost, &existing.record, declared)?;

@@ -15,7 +15,6 @@ use warren_proto::standby::{
 use warren_types::AmqpError;
 
 use super::Effect;
-use crate::feature::Feature;
 use crate::role::{refusal, role_refusal};
 use crate::state::Catalogue;
 
@@ -62,8 +61,8 @@ impl Catalogue {
             }
             Kind::Promote(succession) => {
                 let mut new = promote(&old, succession)?;
-                // The former primary may never report again. Releases before this feature forget its format.
-                if self.supports(Feature::RabbitMqRouting) {
+                // The former primary may never report again.
+                if self.keeps_peer_format() {
                     new.peer_log_format = self.peer_log_format();
                 }
                 new.predecessors = self.inherited_predecessors();
@@ -75,12 +74,6 @@ impl Catalogue {
         effect.changed |= new != old;
         self.pairing = Some(new);
         Ok(effect)
-    }
-
-    /// Returns the format of a standby that has not reported its own. No feature may pause until it does, because
-    /// some protect messages. Releases before log format 10 assume none.
-    fn assumed_peer_format(&self) -> u32 {
-        if self.supports(Feature::History) || self.stores_history() { self.enabled_log_format() } else { 0 }
     }
 
     fn follow(&self, old: &Pairing, own: u64, primary: &Announcement) -> Result<Pairing, AmqpError> {

@@ -5,19 +5,13 @@ use warren_proto::standby::change::Kind;
 use warren_proto::standby::{Divergence, Offer, Pairing, Predecessor, Role};
 use warren_types::ShardId;
 
-use crate::feature::Feature;
 use crate::state::Catalogue;
 
 impl Catalogue {
-    /// The peer's format does not matter, because its definitions do not depend on the cuts.
-    pub(super) fn keeps_cuts(&self) -> bool {
-        self.common_log_format() >= Feature::StandbyHistory.log_format()
-    }
-
     /// Returns `new` with the predecessors that remain after a change.
     pub(super) fn keep_cuts(&self, old: &Pairing, mut new: Pairing, own: u64, kind: &Kind) -> Pairing {
         if !self.keeps_cuts() {
-            // Older nodes drop these fields, and all replicas must store the same.
+            // Logs before format 10 were applied without these fields.
             let announced = new.succession.as_mut().and_then(|succession| succession.divergence.as_mut());
             for divergence in announced.into_iter().chain(new.divergence.as_mut()) {
                 (divergence.streams, divergence.epoch) = (None, 0);

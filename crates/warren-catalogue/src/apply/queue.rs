@@ -29,11 +29,7 @@ impl Catalogue {
         );
         check_name("queue name", &declare.name)?;
         validate_queue_arguments(&declare.vhost, &declare.name, &arguments)?;
-        state.check_queue_limit(
-            &declare.vhost,
-            &declare.name,
-            self.supports(crate::Feature::InternalQueuesExempt),
-        )?;
+        state.check_queue_limit(&declare.vhost, &declare.name, self.exempts_internal_queues())?;
         let durable = declare.durable && declare.exclusive.is_none();
         let host = if durable {
             self.choose_durable_host(&declare.avoid)?

@@ -1,4 +1,4 @@
-//! The queue settings that need [`crate::Feature::Groups`]: message groups, delivery rates, message keys, exponential
+//! Warren's own queue settings: message groups, delivery rates, message keys, exponential
 //! backoff, and delayed retries on classic queues.
 //!
 //! This module decides which of them are in effect. It does not know how a queue enforces them.

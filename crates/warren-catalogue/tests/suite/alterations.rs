@@ -266,16 +266,6 @@ fn enabling_deduplication_stores_the_default_scope() {
 }
 
 #[test]
-fn alterations_need_their_log_format() {
-    let mut catalogue = cluster(10);
-    let id = declared(&mut catalogue, jobs(none()));
-    assert!(plan(&catalogue, id, &set([ttl(1)])).unwrap_err().ends_with("until node n1 is upgraded"));
-    let (mut catalogue, id) = with_queue(jobs(none()));
-    alter(&mut catalogue, id, &set([ttl(1)]));
-    assert_eq!(catalogue.stored_format_above(10), Some(11));
-}
-
-#[test]
 fn old_declarations_last_as_long_as_their_queue_can_be_restored() {
     let history = || set([("x-history-ttl", int(1000))]);
     for (alteration, is_vhost_deleted) in [(set([ttl(1)]), false), (history(), false), (history(), true)] {

@@ -107,10 +107,6 @@ fn a_deleted_queue_does_not_outlast_its_virtual_host() {
 #[test]
 fn history_needs_log_format_10() {
     assert!(refused(&mut cluster(9), history_policy()).contains("history-ttl cannot be used until"));
-    assert_eq!(
-        (cluster(LOG_FORMAT).stored_format_above(9), with_history().stored_format_above(9)),
-        (None, Some(10))
-    );
 }
 
 #[test]

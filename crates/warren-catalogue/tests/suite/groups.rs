@@ -1,16 +1,14 @@
 //! Tests for the settings of message groups, rates, message keys and backoff: their values, their precedence,
-//! their conflicts, and the wait for older nodes.
+//! their conflicts, and the logs of older releases.
 
 use crate::world::*;
 use warren_catalogue::{
-    AWAITS_BACKLOG, ApplyTo, Catalogue, Feature, ParameterRecord, PolicyRecord, adapt_to_default_type,
-    check_new_queue,
+    AWAITS_BACKLOG, ApplyTo, Catalogue, ParameterRecord, PolicyRecord, adapt_to_default_type, check_new_queue,
 };
 use warren_proto::catalogue::{Command, DeclareQueue, NodeUp};
 use warren_types::groups::{GroupBy, GroupLimits, Grouping, Rate};
+use warren_types::log_format::GROUPS as GROUPS_FORMAT;
 use warren_types::{AMQPValue, FieldTable, QueueSettings, RetryScope, table::DecimalValue};
-
-const GROUPS_FORMAT: u32 = Feature::Groups.log_format();
 
 /// Parses `KEY=VALUE` pairs, separated by spaces. A value that is not a number or a boolean is a string.
 fn fields(pairs: &str) -> FieldTable {
@@ -189,44 +187,30 @@ fn an_operator_policy_with_group_limits_still_limits_other_queues() {
 #[test]
 fn a_retry_policy_reaches_classic_queues_only_if_it_is_meant_for_them() {
     let retry = "delayed-retry-type=all delayed-retry-min=5";
-    for (last_format, apply_to, more, applies) in [
-        (GROUPS_FORMAT, ApplyTo::Queues, "", false),
-        (GROUPS_FORMAT, ApplyTo::All, "", false),
-        (GROUPS_FORMAT, ApplyTo::ClassicQueues, "", true),
-        (GROUPS_FORMAT - 1, ApplyTo::ClassicQueues, "", false),
-        (GROUPS_FORMAT, ApplyTo::Queues, "delayed-retry-jitter=0", true),
-        (GROUPS_FORMAT, ApplyTo::Queues, "group-by=routing-key", true),
+    for (apply_to, more, applies) in [
+        (ApplyTo::Queues, "", false),
+        (ApplyTo::All, "", false),
+        (ApplyTo::ClassicQueues, "", true),
+        (ApplyTo::Queues, "delayed-retry-jitter=0", true),
+        (ApplyTo::Queues, "group-by=routing-key", true),
     ] {
-        let mut catalogue = with_queue(last_format, "");
+        let mut catalogue = with_queue(GROUPS_FORMAT, "");
         apply(&mut catalogue, Command::SetPolicy(policy("low", 0, "max-length=9")));
         let record = PolicyRecord { apply_to, ..policy("p", 1, &format!("{retry} {more}")) };
         apply(&mut catalogue, Command::SetPolicy(record));
         let found = settings(&catalogue);
         let seen =
             (found.delayed_retry.is_some(), found.max_length.is_none(), conflict(&catalogue).is_some());
-        assert_eq!(
-            seen,
-            (applies, applies, last_format < GROUPS_FORMAT),
-            "{last_format} {apply_to:?} {more}"
-        );
+        assert_eq!(seen, (applies, applies, false), "{apply_to:?} {more}");
     }
 }
 
 #[test]
-fn new_settings_are_refused_until_the_last_node_is_upgraded() {
+fn an_old_log_replays_with_the_policy_keys_of_its_format() {
     let mut catalogue = cluster(GROUPS_FORMAT - 1);
     let set = Command::SetPolicy(policy("p", 0, "delivery-rate=1"));
-    let declare = |arguments| Command::DeclareQueue(declaration(arguments));
-    let commands = [set.clone(), declare("x-group-by=routing-key"), declare("x-delayed-retry-min=5")];
-    for command in &commands {
-        let error = catalogue.check_nodes_support(command).unwrap_err();
-        assert!(error.text.contains("cannot be used until node n3 is upgraded"), "{error}");
-    }
     assert!(refused(&mut catalogue, set.clone()).contains("until node n3 is upgraded"));
-    catalogue.check_nodes_support(&declare("x-queue-type=quorum x-delayed-retry-min=5")).unwrap();
-
     start(&mut catalogue, 3, GROUPS_FORMAT);
-    commands.iter().for_each(|command| catalogue.check_nodes_support(command).unwrap());
     apply(&mut catalogue, set);
 }
 
@@ -247,16 +231,7 @@ fn a_policy_that_older_releases_refuse_has_a_version_that_stops_them() {
 fn arguments_from_an_older_release_take_effect_with_the_last_upgrade() {
     let arguments = "x-group-by=routing-key x-delayed-retry-type=all x-delayed-retry-min=5";
     let mut catalogue = with_queue(GROUPS_FORMAT - 1, arguments);
-    catalogue.check_nodes_support(&Command::DeclareQueue(declaration(arguments))).unwrap();
-    assert_eq!(settings(&catalogue), QueueSettings::default());
-    assert_eq!(
-        conflict(&catalogue).unwrap(),
-        "The setting x-group-by has no effect until node n3 is upgraded."
-    );
-
-    let revision = catalogue.settings_revision();
     start(&mut catalogue, 3, GROUPS_FORMAT);
-    assert!(catalogue.settings_revision() > revision);
     assert!(settings(&catalogue).grouping.is_some() && settings(&catalogue).delayed_retry.is_some());
     assert_eq!(conflict(&catalogue), None);
 }
@@ -300,16 +275,6 @@ fn a_migration_suspends_only_the_groups() {
 
     apply(&mut catalogue, Command::ClearParameter { vhost, component, name });
     assert!(settings(&catalogue).grouping.is_some() && conflict(&catalogue).is_none());
-}
-
-#[test]
-fn a_restored_backup_has_its_groups_before_the_node_records_its_start() {
-    for (last_format, has_groups) in [(GROUPS_FORMAT, true), (GROUPS_FORMAT - 1, false)] {
-        let restored =
-            with_queue(last_format, "x-group-by=routing-key").into_single_node(&node(9), 8).unwrap();
-        let restored = Catalogue::decode(&restored.encode()).unwrap();
-        assert_eq!(settings(&restored).grouping.is_some(), has_groups);
-    }
 }
 
 #[test]

@@ -417,19 +417,8 @@ fn a_deduplication_policy_is_refused_until_every_node_accepts_it() {
     for (node, incarnation) in nodes {
         assert!(catalogue.apply(&set).unwrap_err().text.contains("is upgraded"));
         let Command::NodeUp(up) = node_up(node, incarnation, &[]) else { panic!() };
-        let log_format = warren_catalogue::Feature::DeduplicationPolicies.log_format();
+        let log_format = warren_types::log_format::DEDUPLICATION_POLICIES;
         apply(&mut catalogue, Command::NodeUp(NodeUp { log_format, ..up }));
     }
     apply(&mut catalogue, set);
-}
-
-#[test]
-fn a_queue_on_a_further_slot_needs_its_log_format_while_it_exists() {
-    let (mut catalogue, format) = (world(), warren_catalogue::Feature::Slots.log_format());
-    declared(&mut catalogue, transient("first", 2));
-    assert_eq!(catalogue.stored_format_above(format - 1), None);
-    let slot = warren_types::Slot::new(1).unwrap();
-    declared(&mut catalogue, DeclareQueue { slot, ..transient("second", 2) });
-    assert_eq!(catalogue.stored_format_above(format - 1), Some(format));
-    assert_eq!(catalogue.stored_format_above(format), None);
 }

@@ -4,7 +4,7 @@
 
 use crate::world::*;
 use warren_catalogue::{
-    Access, Catalogue, Feature, ParameterRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits,
+    Access, Catalogue, ParameterRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits,
     VhostMetadata,
 };
 use warren_proto::catalogue::{Command, NodeUp};
@@ -67,7 +67,7 @@ fn the_queue_limit_is_enforced_and_a_deletion_frees_a_slot() {
 #[test]
 fn internal_queues_have_a_limit_of_their_own() {
     let mut catalogue = world();
-    (1..=3).for_each(|node| start(&mut catalogue, node, Feature::InternalQueuesExempt.log_format()));
+    (1..=3).for_each(|node| start(&mut catalogue, node, warren_catalogue::LOG_FORMAT));
     apply(&mut catalogue, limit(Some(1)));
     for session in 0..10_000 {
         declared(&mut catalogue, queue(&format!("mqtt-subscription-{session}qos2")));
@@ -201,8 +201,7 @@ fn start(catalogue: &mut Catalogue, node: u64, log_format: u32) {
 }
 
 #[test]
-fn publish_limits_wait_for_all_nodes_and_then_need_their_format() {
-    let format = Feature::PublishLimits.log_format();
+fn publish_limits_survive_the_log() {
     let unlimited = VhostLimits::default();
     for limits in [
         VhostLimits { max_bytes: Some(1), ..unlimited },
@@ -210,15 +209,7 @@ fn publish_limits_wait_for_all_nodes_and_then_need_their_format() {
     ] {
         let mut catalogue = world();
         let command = Command::SetVhostLimits { vhost: "/".to_owned(), limits };
-        (1..=3).for_each(|node| start(&mut catalogue, node, format - 1));
-        for node in 1..=3 {
-            assert!(catalogue.check_nodes_support(&command).unwrap_err().text.ends_with("is upgraded"));
-            catalogue.check_nodes_support(&limit(Some(1))).unwrap();
-            start(&mut catalogue, node, format);
-        }
-        catalogue.check_nodes_support(&command).unwrap();
         apply(&mut catalogue, Command::decode(&command.encode()).unwrap());
         assert_eq!(catalogue.vhost_limits("/"), limits);
-        assert_eq!(catalogue.stored_format_above(format - 1), Some(format));
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use warren_catalogue::{Catalogue, Duty, Feature, NodeRecord, SHARD_COUNT_MAX, ShardRecord};
+use warren_catalogue::{Catalogue, Duty, NodeRecord, SHARD_COUNT_MAX, ShardRecord};
 use warren_proto::catalogue::{Command, NodeUp};
 use warren_types::{NodeId, QueueHost, ShardId};
 
 use crate::world::{apply, declared, formed_cluster, node, node_up, queue};
 
-const ADD_SHARDS_FORMAT: u32 = Feature::AddShards.log_format();
+const ADD_SHARDS_FORMAT: u32 = warren_types::log_format::ADDED_SHARDS;
 
 fn start(catalogue: &mut Catalogue, node: u64, log_format: u32) {
     let Command::NodeUp(up) = node_up(node, 1, &[]) else { panic!() };

@@ -71,13 +71,3 @@ fn a_late_command_changes_nothing_once_its_precondition_has_failed() {
         assert!(catalogue.apply(&command).unwrap().revision > revision, "{command:?} does no harm");
     }
 }
-
-#[test]
-fn preconditions_are_checked_only_by_the_proposer_while_a_node_runs_an_older_release() {
-    for (preconditions, command, change) in decisions(&cluster(10)) {
-        let mut catalogue = cluster(10);
-        assert_eq!(catalogue.conditional(preconditions.clone(), command.clone()), Ok(command.clone()));
-        apply(&mut catalogue, change);
-        assert!(catalogue.conditional(preconditions, command).is_err());
-    }
-}

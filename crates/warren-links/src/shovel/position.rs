@@ -213,7 +213,7 @@ impl<'a> Position<'a> {
                     .map(Resume::At)
                     .or(start);
             }
-            (self.may_be_stream, self.owner) = (owner.is_some(), owner.filter(StreamOwner::is_supported));
+            (self.may_be_stream, self.owner) = (owner.is_some(), owner);
         }
         let resume = resume.filter(|_| self.may_be_stream);
         self.progress.send_replace(Progress { resume, tag: None });

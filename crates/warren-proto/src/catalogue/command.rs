@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use warren_types::Feature;
+use warren_types::log_format::{ADDED_SHARDS, EVENT_EXCHANGE, GROUPS, RELEASE_0_3, RELEASE_0_4, STANDBY};
 use warren_types::queue_arguments::PolicyKey;
 
 use super::wire;
@@ -14,56 +15,36 @@ use crate::generated::catalogue::command::Command as WireCommand;
 
 const MESSAGE_NAME: &str = "catalogue command";
 const CONTEXT: Context = Context::new(MESSAGE_NAME, usize::MAX);
-/// The version of the command that declares the event exchange, which is the number of its log format.
-const EVENT_EXCHANGE_VERSION: u32 = 6;
-/// The first log format whose policy keys determine the version of their command.
-const GROUPS_VERSION: u32 = 7;
-/// The version of the command that adds shards.
-const ADD_SHARDS_VERSION: u32 = 8;
-/// The version of the commands and snapshots that concern a standby cluster.
-pub(super) const STANDBY_VERSION: u32 = 9;
-/// The version of the commands and snapshots with a policy or a hash exchange that older releases would misread.
-pub(super) const ROUTING_VERSION: u32 = Feature::RabbitMqRouting.log_format();
-/// The version of a held cluster's first command and snapshots. An older release would take it for a primary.
-pub(super) const HELD_VERSION: u32 = 10;
 
 impl Command {
     /// Returns the format version of this command. Older releases would refuse the event exchange and unknown policy
     /// keys, and continue with a different catalogue, so those commands have a version that stops them.
     fn version(&self) -> u32 {
         match self {
-            Self::DeclareExchange { exchange, .. } if exchange.name == "amq.rabbitmq.event" => {
-                EVENT_EXCHANGE_VERSION
-            }
-            Self::DeclareExchange { exchange, .. } if exchange.hashing.is_new_format() => ROUTING_VERSION,
+            Self::DeclareExchange { exchange, .. } if exchange.name == "amq.rabbitmq.event" => EVENT_EXCHANGE,
+            Self::DeclareExchange { exchange, .. } if exchange.hashing.is_new_format() => RELEASE_0_3,
             Self::SetPolicy(policy) => PolicyKey::all_in(&policy.definition)
-                .filter_map(|(_, key)| key.feature.map(Feature::log_format))
-                .filter(|format| *format >= GROUPS_VERSION)
-                .chain((policy.reach == PolicyReach::RabbitMq).then_some(ROUTING_VERSION))
+                .map(|(_, key)| key.log_format)
+                .filter(|format| *format >= GROUPS)
+                .chain((policy.reach == PolicyReach::RabbitMq).then_some(RELEASE_0_3))
                 .max()
                 .unwrap_or(wire::VERSION),
-            Self::DeclareQueue(declare) if declare.slot != warren_types::Slot::FIRST => {
-                Feature::Slots.log_format()
-            }
-            Self::SetPolicies(_) => Feature::PolicySets.log_format(),
-            Self::SetVhostLimits { limits, .. } if limits.limits_publishers() => {
-                Feature::PublishLimits.log_format()
-            }
+            Self::DeclareQueue(declare) if declare.slot != warren_types::Slot::FIRST => RELEASE_0_4,
+            Self::SetPolicies(_) => RELEASE_0_3,
+            Self::SetVhostLimits { limits, .. } if limits.limits_publishers() => RELEASE_0_3,
             Self::DeleteQueue { deletion: Some(deletion), .. } if deletion.keeps_parked => {
                 Feature::Parking.log_format()
             }
-            Self::DeleteQueue { deletion: Some(_), .. } | Self::ForgetQueues(_) => {
-                Feature::History.log_format()
-            }
-            Self::AlterQueue(_) | Self::RecordDeclarationUses(_) => Feature::QueueAlterations.log_format(),
+            Self::DeleteQueue { deletion: Some(_), .. } | Self::ForgetQueues(_) => RELEASE_0_3,
+            Self::AlterQueue(_) | Self::RecordDeclarationUses(_) => RELEASE_0_4,
             Self::RecordSeenQueues(_) => Feature::UnlimitedSessions.log_format(),
             Self::AdoptQueues { .. } => Feature::SessionOwners.log_format(),
             Self::PutUser(user) if user.old_password.is_some() => Feature::PasswordRotation.log_format(),
             Self::RecordOldPasswordLogin { .. } => Feature::PasswordRotation.log_format(),
-            Self::Form(form) if form.is_held => HELD_VERSION,
-            Self::AddShards(_) => ADD_SHARDS_VERSION,
-            Self::Standby(_) => STANDBY_VERSION,
-            Self::Conditional { command, .. } => command.version().max(Feature::Preconditions.log_format()),
+            Self::Form(form) if form.is_held => RELEASE_0_3,
+            Self::AddShards(_) => ADDED_SHARDS,
+            Self::Standby(_) => STANDBY,
+            Self::Conditional { command, .. } => command.version().max(RELEASE_0_4),
             _ => wire::VERSION,
         }
     }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
+use warren_types::log_format::{RELEASE_0_3, STANDBY};
 use warren_types::{NodeId, QueueId, UnixMillis};
 
-use super::command::{HELD_VERSION, ROUTING_VERSION, STANDBY_VERSION};
 use super::topology::{BINDINGS, CONTEXT, EncodedTopology, MESSAGE_NAME, QUEUES, malformed};
 use super::wire;
 use super::{
@@ -154,10 +154,10 @@ impl<'a> Snapshot<'a> {
     pub fn encode_head(&self) -> Vec<u8> {
         pb::Snapshot {
             version: match &self.pairing {
-                _ if self.has_new_definitions => ROUTING_VERSION,
-                Some(pairing) if pairing.role() == Role::Held => HELD_VERSION,
+                _ if self.has_new_definitions => RELEASE_0_3,
+                Some(pairing) if pairing.role() == Role::Held => RELEASE_0_3,
                 // An older release would ignore the pairing, and serve as a second primary.
-                Some(_) => STANDBY_VERSION,
+                Some(_) => STANDBY,
                 None => wire::VERSION,
             },
             revision: self.revision,
@@ -202,8 +202,8 @@ impl<'a> Snapshot<'a> {
                 _ => message.merge(field.encoded).map_err(malformed)?,
             }
         }
-        let has_new_definitions = message.version == ROUTING_VERSION;
-        if !has_new_definitions && (message.pairing.is_none() || message.version != STANDBY_VERSION) {
+        let has_new_definitions = message.version == RELEASE_0_3;
+        if !has_new_definitions && (message.pairing.is_none() || message.version != STANDBY) {
             wire::check_version(MESSAGE_NAME, message.version)?;
         }
         Ok(Self {

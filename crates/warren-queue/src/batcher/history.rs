@@ -71,19 +71,6 @@ impl Archives {
     }
 }
 
-/// Removes the fields of log format 11 from a record's archives. A replica of an older release would ignore them, and its
-/// index would then have other pages than the leader's.
-pub(crate) fn omit_newer_fields(ops: &mut [Op]) {
-    for op in ops {
-        if let Op::History(HistoryOp::Archive(archive)) = op {
-            archive.limits = None;
-            for cause in &mut archive.causes {
-                (cause.actor.connection, cause.actor.operation) = (None, None);
-            }
-        }
-    }
-}
-
 /// Replayed messages and their receipt, which must share a record.
 #[derive(Debug)]
 pub(super) struct PendingReplay {
@@ -145,26 +132,5 @@ impl PendingHistory {
     /// An archive is as urgent as the settlement that it accompanies.
     pub(super) fn is_urgent(&self) -> bool {
         !(self.erasures.is_empty() && self.replays.is_empty() && self.parks.is_empty())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use warren_types::history::Actor;
-
-    use super::*;
-
-    #[test]
-    fn an_archive_has_no_connection_during_an_upgrade() {
-        let archive = |connection| {
-            let actor = Actor { connection, ..Actor::user("ann") };
-            let causes = vec![Cause { actor, ..Cause::new(RemovalReason::Purged) }];
-            [Op::History(HistoryOp::Archive(Archive { causes, ..Archive::default() }))]
-        };
-        let mut ops = archive(Some(Arc::default()));
-        omit_newer_fields(&mut ops);
-        assert_eq!(ops, archive(None));
     }
 }

@@ -172,9 +172,8 @@ impl Queue {
         }
     }
 
-    /// Starts the delays of messages returned in this flush, and requeues those whose delay is over. `may_store` is
-    /// false while a node could not read stored due times.
-    pub(crate) fn end_retry_delays(&mut self, now: UnixMillis, may_store: bool) {
+    /// Starts the delays of messages returned in this flush, and requeues those whose delay is over.
+    pub(crate) fn end_retry_delays(&mut self, now: UnixMillis) {
         if self.inventory.retries().messages.is_empty() || self.is_loading_stored_state() {
             return;
         }
@@ -183,10 +182,8 @@ impl Queue {
             {
                 let retry = self.next_retry(position, delay, now);
                 self.inventory.retries_mut().start(position, retry.until);
-                if may_store {
-                    let entry = self.stored.get_or_insert_default().set_retry(position, retry);
-                    self.inventory.retries_mut().wait_for_commit(position, entry);
-                }
+                let entry = self.stored.get_or_insert_default().set_retry(position, retry);
+                self.inventory.retries_mut().wait_for_commit(position, entry);
             }
         }
         let committed_to = self.stored.as_ref().map_or(Position(0), |stored| stored.committed_to());

@@ -28,17 +28,6 @@ impl Queue {
         }
     }
 
-    /// Whether the queue has state that a leader of release 0.2.0 would not restore.
-    pub(crate) fn needs_takeover_support(&self) -> bool {
-        !self.redeliveries.is_empty()
-            || self.inventory.retries().len() > 0
-            || self.deadlines.is_tracking()
-            || self.settings.delivery_rate.is_some()
-            || (self.schedule.is_grouped() && (!self.consumers.is_empty() || self.inventory.live() > 0))
-            || self.consumers.active().is_some()
-            || self.consumers.iter().any(|(_, consumer)| consumer.exclusive || consumer.priority != 0)
-    }
-
     /// A handover pauses deliveries, and limits would remove or refuse the messages that arrive meanwhile.
     pub(crate) fn consumer_obstacle(&self, now: UnixMillis) -> Option<&'static str> {
         if self.schedule.is_stream() {
@@ -63,7 +52,7 @@ impl Queue {
     }
 
     /// The number of ready messages that no client has received, but that a new leader would flag as redelivered.
-    pub(crate) fn reserved_undelivered(&self) -> u64 {
+    fn reserved_undelivered(&self) -> u64 {
         if self.schedule.is_stream() { 0 } else { self.lanes.iter().map(Lane::reserved_undelivered).sum() }
     }
 

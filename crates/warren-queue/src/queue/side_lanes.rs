@@ -19,20 +19,15 @@ impl Queue {
     }
 
     /// Applies what the passage of time and completed commits have changed. Call it before the queue is served.
-    /// `revision` is that of the catalogue when the host last refreshed its queues. `may_store` is false while a node
-    /// could not read the stored state.
-    pub(crate) fn prepare(&mut self, now: UnixMillis, revision: u64, may_store: bool) {
+    /// `revision` is that of the catalogue when the host last refreshed its queues.
+    pub(crate) fn prepare(&mut self, now: UnixMillis, revision: u64) {
         if self.settings.delivery_rate.is_some() {
             self.deadlines.rate_mut().clamp(now);
         }
-        if may_store {
-            self.store_expiries();
-        }
+        self.store_expiries();
         if let Some(stored) = &mut self.stored {
-            if may_store {
-                stored.store_ttls(|| self.inventory.is_empty());
-            }
-            self.prepare_groups(now, revision.max(self.settings.revision()), may_store);
+            stored.store_ttls(|| self.inventory.is_empty());
+            self.prepare_groups(now, revision.max(self.settings.revision()));
         }
     }
 

@@ -111,7 +111,7 @@ impl HostLeader {
         queue.usage.record_use(now);
         let is_ranked =
             subscribe.priority != 0 || (subscribe.exclusive && directory.may_share(subscribe.queue));
-        let record_rank = is_ranked && directory.supports_groups() && queue.mark_ranked();
+        let record_rank = is_ranked && queue.mark_ranked();
         // A queue that is not in this node's catalogue yet might be auto-delete.
         let record_use = !queue.usage.had_consumer() && spec.is_none_or(|spec| spec.auto_delete);
         queue.usage.record_consumer(record_use);

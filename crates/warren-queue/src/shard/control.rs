@@ -32,8 +32,8 @@ pub enum ControlError {
     /// The queue has no `x-group-by`.
     #[error("the queue has no message groups")]
     NotGrouped,
-    /// A node runs a release that could not read the result.
-    #[error("not all nodes support pausing and message groups")]
+    /// The queue does not park messages.
+    #[error("the queue does not park messages")]
     Unsupported,
     /// The leader is still reading the queue's state or groups. The caller may retry.
     #[error("the queue's groups are still being loaded")]
@@ -69,9 +69,6 @@ impl HostLeader {
         (control, user): (QueueControl, impl Into<Actor>),
         ticket: u64,
     ) -> Result<Controlled, ControlError> {
-        if !directory.supports_groups() {
-            return Err(ControlError::Unsupported);
-        }
         self.queue(now, id, directory).ok_or(ControlError::NoQueue)?;
         let queue = self.queues.get_mut(&id).ok_or(ControlError::NoQueue)?;
         self.worklist.touch(queue);
@@ -81,7 +78,7 @@ impl HostLeader {
         if !queue.settings.is_known() || queue.stored.as_ref().is_some_and(|stored| stored.is_loading()) {
             return Err(ControlError::Loading);
         }
-        queue.prepare(now, directory.revision(), true);
+        queue.prepare(now, directory.revision());
         if queue.awaits_catalogue() {
             return Err(ControlError::Loading);
         }

@@ -56,7 +56,7 @@ impl HostLeader {
         deletion.decide(now, refusal);
         // The next host of a transient queue decides for itself, and the catalogue refuses this host's request.
         if matches!(self.config.host, QueueHost::Shard(_))
-            && directory.supports_stored_deletions()
+            && directory.stores_deletions()
             && let Some(lane) = deletion.store()
         {
             self.batcher.mark_used(lane.of(id));

@@ -303,7 +303,7 @@ impl HostLeader {
             self.worklist.touch(queue);
         } else if let Some(queue) = self.queues.get_mut(&id) {
             self.worklist.touch(queue);
-            let is_stored = self.catalogue.supports_groups() && queue.stores_return(mode);
+            let is_stored = queue.stores_return(mode);
             if lane == SUPERSEDED_LANE {
                 if is_stored && is_new {
                     queue.count_superseded((session, seq), ranges, mode.failed);

@@ -8,7 +8,6 @@ use warren_proto::shard::{Op, Record};
 use warren_types::UnixMillis;
 
 use super::HostLeader;
-use crate::input::QueueDirectory;
 
 /// The maximum number of active queues in a shard that moves because of its traffic. Each check scans them all.
 const QUEUES_MAX: usize = 10_000;
@@ -52,10 +51,10 @@ impl HostLeader {
     /// This is safe at any stage. The leader must not be stepped or flushed afterwards, because it would deliver
     /// messages above the new marks.
     #[must_use]
-    pub fn release_marks(&self, now: UnixMillis, directory: &dyn QueueDirectory) -> Option<Record> {
+    pub fn release_marks(&self, now: UnixMillis) -> Option<Record> {
         let marks = self.queues.values().flat_map(|queue| queue.lowered_marks());
         let ops = Vec::from_iter(marks.map(|(queue, after)| Op::Unreserve { queue, after }));
-        (!ops.is_empty() && directory.supports_unreserve()).then_some(Record { time: now, ops })
+        (!ops.is_empty()).then_some(Record { time: now, ops })
     }
 
     /// Resumes normal operation. Call [`flush`](Self::flush) afterwards.
@@ -69,19 +68,11 @@ impl HostLeader {
     /// Describes why clients would notice a change of leader even after a handover, if they would. An optional move
     /// must then wait.
     #[must_use]
-    pub fn handover_obstacle(&self, now: UnixMillis, directory: &dyn QueueDirectory) -> Option<&'static str> {
+    pub fn handover_obstacle(&self, now: UnixMillis) -> Option<&'static str> {
         if self.queues.len() > QUEUES_MAX {
             Some("the shard has too many active queues")
         } else if self.awaits_claims() {
             Some("a node has not attached")
-        } else if !self.catalogue.supports_takeover()
-            && self.queues.values().any(|queue| queue.needs_takeover_support())
-        {
-            Some("a node with an older release would not restore the state of a queue")
-        } else if !directory.supports_unreserve()
-            && self.queues.values().any(|queue| queue.reserved_undelivered() > 0)
-        {
-            Some("a node with an older release would flag undelivered messages")
         } else if self.has_expiring_queues() {
             // Each move restarts the timer, so a shard with periodic bursts would never delete the queue.
             Some("a queue's x-expires timer is running")

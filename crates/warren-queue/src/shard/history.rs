@@ -77,7 +77,7 @@ impl Basis {
 impl Tracked {
     fn choose_basis(&self, id: QueueId, is_pinned: bool, directory: &dyn QueueDirectory) -> Basis {
         let current = directory.history(id);
-        if current.is_none() && !(directory.supports_exact_replays() && directory.queue(id).is_some()) {
+        if current.is_none() && directory.queue(id).is_none() {
             return Basis::Abandoned;
         }
         match (current, self.recorded) {
@@ -111,8 +111,8 @@ impl Tracked {
 pub(super) struct Histories {
     tracked: BTreeMap<QueueId, Tracked>,
     checks: BTreeSet<(UnixMillis, QueueId)>,
-    /// The catalogue's settings revision that the scheduled checks are based on, and whether they record limits.
-    settings: (u64, bool),
+    /// The catalogue's settings revision that the scheduled checks are based on.
+    settings: Option<u64>,
     /// The time of the last tick. New checks are due then, so they wait behind those that it has left.
     last_tick: UnixMillis,
     pins: Pins,
@@ -288,11 +288,10 @@ impl HostLeader {
     ) {
         self.histories.last_tick = now;
         self.expire_pins(now);
-        // While the feature is suspended, the queues' settings lack the limits.
-        if self.histories.tracked.is_empty() || !directory.supports_takeover() {
+        if self.histories.tracked.is_empty() {
             return;
         }
-        let settings = (directory.settings_revision(), directory.supports_exact_replays());
+        let settings = Some(directory.settings_revision());
         if std::mem::replace(&mut self.histories.settings, settings) != settings {
             Vec::from_iter(self.histories.tracked.keys().copied())
                 .into_iter()
@@ -358,7 +357,6 @@ impl HostLeader {
         if let Basis::Settings(limits) = tracked.basis
             && trim.oldest.is_some()
             && trim.limits != Some(limits)
-            && self.catalogue.supports_exact_replays()
         {
             self.batcher.record_limits(id, limits);
         }

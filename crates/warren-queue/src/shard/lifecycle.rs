@@ -364,8 +364,7 @@ impl HostLeader {
         if known && removed && !refused && queues.is_empty() {
             self.sessions.report_gone(session, seq, outputs);
             // The report is not in the log, so the next leader would confirm the publish unless it is also refused.
-            // Older home nodes would nack it instead of rerouting it.
-            refused = directory.supports_takeover();
+            refused = true;
         }
         if refused && let Some(session) = self.sessions.get_mut(&session) {
             session.rejected.push_back(seq);

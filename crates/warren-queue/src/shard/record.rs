@@ -7,7 +7,7 @@ use warren_proto::shard::{AppliedRecord, Enqueue, Op, Record};
 use warren_types::{Position, QueueId, UnixMillis};
 
 use super::{HostLeader, deduplication};
-use crate::batcher::{Completions, INTERNAL_SESSION, RecordLimits, omit_newer_fields};
+use crate::batcher::{Completions, INTERNAL_SESSION, RecordLimits};
 use crate::buffers::SourceRecord;
 use crate::group_commit::GroupCommit;
 use crate::lane::LaneId;
@@ -102,9 +102,6 @@ impl HostLeader {
             self.set_acked_rejection_seq(&mut ops);
             if self.admission.has_message_keys() {
                 self.apply_message_keys(now, &mut ops);
-            }
-            if !self.catalogue.supports_exact_replays() {
-                omit_newer_fields(&mut ops);
             }
             let mut piggybacked = self.predict_positions(&mut ops);
             let alone = piggybacked.is_empty();

@@ -56,10 +56,6 @@ pub(super) struct CatalogueSync {
     /// one reads, unless a limit needs the sizes.
     unmeasured: Vec<QueueId>,
     used: UsedSettings,
-    supports_groups: bool,
-    supports_takeover: bool,
-    supports_order_marks: bool,
-    supports_exact_replays: bool,
 }
 
 impl CatalogueSync {
@@ -83,23 +79,6 @@ impl CatalogueSync {
     /// The catalogue's last revision that all queues in use are up to date with.
     pub(super) fn configured_at(&self) -> u64 {
         self.configured_at
-    }
-
-    /// Whether every node can read side lanes, as of the last refresh.
-    pub(super) fn supports_groups(&self) -> bool {
-        self.supports_groups
-    }
-
-    pub(super) fn supports_takeover(&self) -> bool {
-        self.supports_takeover
-    }
-
-    pub(super) fn supports_order_marks(&self) -> bool {
-        self.supports_order_marks
-    }
-
-    pub(super) fn supports_exact_replays(&self) -> bool {
-        self.supports_exact_replays
     }
 
     pub(super) fn has_stale_settings(&self, directory: &dyn QueueDirectory) -> bool {
@@ -147,10 +126,6 @@ impl HostLeader {
     /// Refreshes newly declared queues, and starts or continues a scan of the others if their settings may have changed.
     pub(super) fn refresh(&mut self, now: UnixMillis, directory: &dyn QueueDirectory) {
         let (newest, settings_revision) = (directory.newest(), directory.settings_revision());
-        self.catalogue.supports_groups = directory.supports_groups();
-        self.catalogue.supports_takeover = directory.supports_takeover();
-        self.catalogue.supports_order_marks = directory.supports_order_marks();
-        self.catalogue.supports_exact_replays = directory.supports_exact_replays();
         if self.catalogue.refreshed_at.replace(directory.revision()).is_none() {
             for id in Vec::from_iter(self.queues.keys().copied()) {
                 self.configure_inherited(now, directory, id);
@@ -176,7 +151,7 @@ impl HostLeader {
         if self.catalogue.used.is_before(settings_revision)
             && !directory.leases(self.config.host, QueueId(0), 1).is_empty()
         {
-            self.store_revision(settings_revision, directory);
+            self.store_revision(settings_revision);
         }
         let is_current = self.catalogue.refreshed_settings_revision == settings_revision
             && self.catalogue.refreshed_to == newest;

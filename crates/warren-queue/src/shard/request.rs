@@ -353,7 +353,7 @@ impl HostLeader {
         }
         if purged.messages > 0 {
             self.batcher.purge(queue, &Cause::purge(user, purged.messages), purged.ops);
-            if self.catalogue.supports_takeover() && queue.lanes.uses_delivered_marks() {
+            if queue.lanes.uses_delivered_marks() {
                 queue.stored.get_or_insert_default().record_purge((session, request), purged.messages, now);
             }
         }

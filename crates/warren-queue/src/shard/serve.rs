@@ -38,13 +38,13 @@ impl HostLeader {
             self.schedule_expiry(now, id);
             return;
         }
-        queue.prepare(now, self.catalogue.configured_at(), self.catalogue.supports_groups());
+        queue.prepare(now, self.catalogue.configured_at());
         if queue.has_side_lanes() {
             self.batcher.return_deliveries(id, queue.store_returns(&mut self.cache));
             let stale = queue.remove_stale(&mut self.cache);
             self.batcher.remove(queue, &Cause::new(RemovalReason::Replaced), stale);
         }
-        queue.end_retry_delays(now, self.catalogue.supports_groups());
+        queue.end_retry_delays(now);
         let mut batch = DeliveryBatch {
             consumers: Vec::new(),
             gets: Vec::new(),
@@ -127,7 +127,7 @@ impl HostLeader {
             }
             self.sessions.send(get.session, request::get_reply(get.request, delivery, remaining), outputs);
         }
-        queue.store_deaths(self.catalogue.supports_takeover());
+        queue.store_deaths();
         if queue.has_side_lanes() {
             self.drive_side_lanes(id, outputs);
         }

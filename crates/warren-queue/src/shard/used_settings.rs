@@ -77,13 +77,10 @@ impl HostLeader {
     }
 
     /// Stores that this leader uses the settings of a revision.
-    pub(super) fn store_revision(&mut self, revision: u64, directory: &dyn QueueDirectory) {
+    pub(super) fn store_revision(&mut self, revision: u64) {
         let used = self.catalogue.used_mut();
         let is_first = !used.is_stored();
-        if !used.is_before(revision)
-            || matches!(self.config.host, QueueHost::Node(..))
-            || (is_first && !directory.supports_takeover())
-        {
+        if !used.is_before(revision) || matches!(self.config.host, QueueHost::Node(..)) {
             return;
         }
         used.revision = revision;
@@ -100,17 +97,14 @@ impl HostLeader {
         let needs_declaration =
             is_new && self.queues.get(&id).is_some_and(|queue| !queue.settings.is_default());
         let revision = if needs_declaration { directory.revision() } else { directory.settings_revision() };
-        self.store_revision(revision, directory);
+        self.store_revision(revision);
         self.store_ttl(id);
     }
 
     /// Stores whether a queue's default lane is mixed, if a message that was just admitted has changed that.
     pub(super) fn store_order(&mut self, id: QueueId) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
-        // A conversion proves that every node can read the mark, even before the next refresh.
-        if (self.catalogue.supports_order_marks() || queue.settings.conversions > 0)
-            && let Some(mark) = queue.lanes.order_mut().take_unstored()
-        {
+        if let Some(mark) = queue.lanes.order_mut().take_unstored() {
             self.batcher.raise_mark(LaneId::ORDER.of(id), mark);
         }
     }

@@ -98,6 +98,8 @@ fn a_new_leader_groups_a_backlog_from_the_index() {
 
 /// Fails over to a leader whose catalogue lacks the policy that groups the queue. Returns the queue's real settings.
 fn fail_over_to_stale_catalogue(harness: &mut Harness) -> Arc<QueueSettings> {
+    // Otherwise the whole shard would wait for the catalogue.
+    harness.rewrite_in_old_format();
     let settings = harness.directory.settings.remove(&Q).unwrap();
     (harness.directory.revision, harness.directory.settings_revision) = (0, 0);
     harness.fail_over(0, &[1]);
@@ -108,8 +110,6 @@ fn fail_over_to_stale_catalogue(harness: &mut Harness) -> Arc<QueueSettings> {
 /// Returns a harness with two messages of one group, in a queue that a policy of revision 5 has grouped.
 fn grouped_by_policy() -> Harness {
     let mut harness = ordered_harness();
-    // Otherwise the whole shard would wait for the catalogue.
-    harness.directory.has_old_node = true;
     (harness.directory.revision, harness.directory.settings_revision) = (5, 5);
     publish(&mut harness, &["a1", "a2"]);
     harness

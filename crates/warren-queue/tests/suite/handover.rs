@@ -119,14 +119,6 @@ fn a_missed_gone_frame_is_resent_on_reattach() {
 }
 
 #[test]
-fn a_publish_to_a_deleted_queue_is_not_refused_while_a_node_would_nack_it() {
-    let mut harness = Harness::with(config(), Directory { has_old_node: true, ..Directory::with([2]) });
-    harness.attach(1, 1, 1);
-    harness.publish_to(1, &[Q], &["a"]);
-    assert!(harness.frames(1).contains(&LeaderFrame::Confirmed { up_to_seq: 1, rejected: vec![] }));
-}
-
-#[test]
 fn ack_wins_over_a_resent_return_from_another_node() {
     let mut harness = harness(QueueSettings::default());
     harness.subscribe(1, 7, 1);

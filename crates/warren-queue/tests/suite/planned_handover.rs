@@ -72,14 +72,6 @@ fn a_handover_flags_only_the_messages_that_a_client_has_received() {
 }
 
 #[test]
-fn marks_are_not_lowered_during_an_upgrade() {
-    let mut harness = with_backlog(QueueSettings::default(), consumer(7, 2));
-    harness.directory.has_old_node = true;
-    assert!(harness.obstacle().is_some_and(|obstacle| obstacle.contains("would flag")));
-    assert_eq!(after_handover(harness, 2)[0], "c*");
-}
-
-#[test]
 fn a_handover_commits_and_delivers_the_publishes_that_it_has_accepted() {
     let mut harness = Harness::new();
     harness.attach(1, 1, 1);
@@ -125,7 +117,7 @@ fn a_handover_is_refused_if_clients_could_notice_it() {
 }
 
 #[test]
-fn ranked_consumers_and_requeued_messages_prevent_a_handover_only_during_an_upgrade() {
+fn ranked_consumers_and_requeued_messages_do_not_prevent_a_handover() {
     let plain = || consumer(7, 2);
     for subscribe in [
         Subscribe { exclusive: true, ..plain() },
@@ -138,9 +130,6 @@ fn ranked_consumers_and_requeued_messages_prevent_a_handover_only_during_an_upgr
             harness.return_deliveries(1, &[range(1, 1)], true, true);
         }
         assert_eq!(harness.obstacle(), None);
-        harness.directory.has_old_node = true;
-        harness.wait(1);
-        assert!(harness.obstacle().is_some_and(|obstacle| obstacle.contains("would not restore")));
     }
 }
 

@@ -49,27 +49,19 @@ fn a_restored_cluster_serves_with_a_lower_revision_once_its_catalogue_is_current
 
 #[test]
 fn a_backlog_from_an_older_release_expires_with_the_current_ttl() {
-    for upgrades_first in [false, true] {
-        let mut harness = Harness::new();
-        harness.directory.has_old_node = true;
-        harness.attach(1, 1, 1);
-        harness.configure(with_ttl(1000));
-        harness.publish(1, &["a"]);
-        let lanes: Vec<QueueId> =
-            harness.store.opening_state().queues.iter().map(|lane| lane.queue).collect();
-        assert_eq!(lanes, [Q], "an older release would misread other lanes");
-        harness.directory.has_old_node = false;
-        if upgrades_first {
-            harness.wait(1);
-        }
-        for key in [2, 3] {
-            harness.fail_over(0, &[1]);
-            harness.attach(key, 1, key);
-        }
-        assert_eq!(harness.store.live(Q), [Position(1)]);
-        harness.wait(1000);
-        assert_eq!(harness.store.live(Q), []);
+    let mut harness = Harness::new();
+    harness.attach(1, 1, 1);
+    harness.configure(with_ttl(1000));
+    harness.publish(1, &["a"]);
+    harness.rewrite_in_old_format();
+    assert_eq!(harness.store.opening_state().queues.len(), 1);
+    for key in [2, 3] {
+        harness.fail_over(0, &[1]);
+        harness.attach(key, 1, key);
     }
+    assert_eq!(harness.store.live(Q), [Position(1)]);
+    harness.wait(1000);
+    assert_eq!(harness.store.live(Q), []);
 }
 
 #[test]

@@ -71,10 +71,6 @@ impl CatalogueMachine {
         Ok(Arc::new(Self { handle, store: store.clone(), inner: Mutex::new(inner) }))
     }
 
-    pub(crate) fn can_batch_commands(&self) -> bool {
-        self.handle.read().supports(warren_catalogue::Feature::CommandBatches)
-    }
-
     pub(crate) fn started(&self) {
         self.inner.lock().started = true;
     }

@@ -52,7 +52,9 @@ pub(crate) fn stop_if_held_back(shared: &Shared) -> bool {
             return false;
         }
         let running = catalogue.outdated_members().find(|node| {
-            table.get(&node.id).is_some_and(|peer| peer.is_connected() && peer.incarnation == node.incarnation)
+            table
+                .get(&node.id)
+                .is_some_and(|peer| peer.is_connected() && peer.incarnation == node.incarnation)
         });
         let Some(node) = running else { return false };
         format!(

@@ -1,8 +1,5 @@
 //! Batches commands to the metadata group that arrive while others are in flight, so that they share one
 //! entry, one round trip and one fsync. Each command keeps its own result.
-//!
-//! Commands are batched only if every node announced support for it at its last start. During an upgrade they
-//! are proposed one by one.
 
 use std::sync::Arc;
 
@@ -10,7 +7,6 @@ use bytes::Bytes;
 use openraft::errors::RaftError;
 use tokio::sync::oneshot;
 
-use crate::apply::Machine;
 use crate::group::Group;
 use crate::metadata::attempt::Attempt;
 use crate::metadata::pending_commands::{IN_FLIGHT_MAX, Outcome, encode};
@@ -40,12 +36,8 @@ pub(crate) async fn write(metadata: &Arc<Group>, command: Bytes) -> Outcome {
 /// Proposes commands until none is pending.
 async fn propose_pending(metadata: Arc<Group>) {
     loop {
-        let can_batch = match &metadata.machine {
-            Machine::Catalogue(machine) => machine.can_batch_commands(),
-            Machine::Shard(_) => false,
-        };
         let (commands, callers): (Vec<Bytes>, Vec<oneshot::Sender<Outcome>>) =
-            metadata.pending_commands.take(can_batch).into_iter().unzip();
+            metadata.pending_commands.take().into_iter().unzip();
         let data = match commands.as_slice() {
             [] => return,
             [command] => Data::command(command.clone()),

@@ -35,12 +35,11 @@ pub(crate) struct Inner {
 
 impl PendingCommands {
     /// Takes the next batch. If there is none, it releases the caller's in-flight slot.
-    pub(crate) fn take(&self, can_batch: bool) -> Vec<PendingCommand> {
+    pub(crate) fn take(&self) -> Vec<PendingCommand> {
         let mut inner = self.0.lock();
         inner.waiting.retain(|(_, caller)| !caller.is_closed());
         let (mut taken, mut bytes) = (Vec::new(), 0);
-        let limit = if can_batch { COMMANDS_MAX } else { 1 };
-        while taken.len() < limit
+        while taken.len() < COMMANDS_MAX
             && let Some((command, _)) = inner.waiting.front()
             && (taken.is_empty() || bytes + command.len() <= BYTES_MAX)
         {
@@ -118,29 +117,22 @@ mod tests {
     #[test]
     fn pending_commands_are_batched_in_order_within_the_limits() {
         let (few, _callers) = pending_commands(&[1, 2, 3]);
-        assert_eq!(lengths(&few.take(true)), [1, 2, 3]);
-        assert!(few.take(true).is_empty());
+        assert_eq!(lengths(&few.take()), [1, 2, 3]);
+        assert!(few.take().is_empty());
         assert_eq!(few.0.lock().in_flight, 0);
         let (large, _callers) = pending_commands(&[BYTES_MAX + 1, 5, BYTES_MAX, 6]);
-        assert_eq!(lengths(&large.take(true)), [BYTES_MAX + 1]);
-        assert_eq!(lengths(&large.take(true)), [5]);
-        assert_eq!(lengths(&large.take(true)), [BYTES_MAX]);
+        assert_eq!(lengths(&large.take()), [BYTES_MAX + 1]);
+        assert_eq!(lengths(&large.take()), [5]);
+        assert_eq!(lengths(&large.take()), [BYTES_MAX]);
         let (many, _callers) = pending_commands(&[1; COMMANDS_MAX + 1]);
-        assert_eq!(many.take(true).len(), COMMANDS_MAX);
-        assert_eq!(many.take(true).len(), 1);
+        assert_eq!(many.take().len(), COMMANDS_MAX);
+        assert_eq!(many.take().len(), 1);
     }
 
     #[test]
     fn abandoned_commands_are_not_proposed() {
         let (pending_commands, mut callers) = pending_commands(&[1, 2, 3]);
         callers.remove(1);
-        assert_eq!(lengths(&pending_commands.take(true)), [1, 3]);
-    }
-
-    #[test]
-    fn commands_are_proposed_singly_if_a_node_does_not_support_batches() {
-        let (pending_commands, _callers) = pending_commands(&[1, 2]);
-        assert_eq!(lengths(&pending_commands.take(false)), [1]);
-        assert_eq!(lengths(&pending_commands.take(false)), [2]);
+        assert_eq!(lengths(&pending_commands.take()), [1, 3]);
     }
 }

@@ -71,20 +71,13 @@ impl Secrets {
         }
         match secrets.iter().map(String::len).min() {
             Some(shortest) if shortest < SECRET_MIN_BYTES => Err(SecretError::TooShort(shortest)),
-            Some(_) | None => Ok(Self(secrets.into_iter().chain(legacy_secret(bytes)).collect())),
+            Some(_) | None => Ok(Self(secrets)),
         }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(String::as_str)
     }
-}
-
-/// Returns the first line including its byte-order mark, or `None` if there is no mark. Earlier releases
-/// treat the mark as part of the secret, and nodes in a mixed-version cluster must still authenticate.
-fn legacy_secret(bytes: &[u8]) -> Option<String> {
-    let line = std::str::from_utf8(bytes).ok().filter(|text| text.starts_with('\u{feff}'))?.lines().next()?;
-    Some(line.trim().to_owned()).filter(|line| line.len() >= SECRET_MIN_BYTES)
 }
 
 impl fmt::Debug for Secrets {
@@ -176,10 +169,10 @@ mod tests {
     }
 
     #[test]
-    fn secret_with_bom_is_accepted_in_both_forms() {
+    fn a_bom_is_not_part_of_the_secret() {
         let one = "0123456789abcdef";
         let marked = format!("\u{feff}{one}");
-        assert_eq!(Secrets::parse(format!("{marked}\r\n").as_bytes()).unwrap().0, [one, &marked]);
+        assert_eq!(Secrets::parse(format!("{marked}\r\n").as_bytes()).unwrap().0, [one]);
         let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(Secrets::parse(&wide).unwrap().0, [one]);
     }

@@ -1,7 +1,6 @@
 //! Builds the rows of the table. The methods for a policy key must follow `policy`.
 
 use super::{Argument, Merge, Origin, PolicyKey, QueueKind, QueueKinds, Validation, Value};
-use crate::Feature;
 
 pub(super) const fn row(origin: Origin, name: &'static str, value: Value, kinds: QueueKinds) -> Argument {
     Argument {
@@ -13,7 +12,7 @@ pub(super) const fn row(origin: Origin, name: &'static str, value: Value, kinds:
         extended_to: None,
         requires: None,
         conflicts_with: None,
-        feature: None,
+        log_format: 0,
         is_header: true,
         effect: "",
         policy: None,
@@ -30,9 +29,9 @@ pub(super) const fn extension(
     name: &'static str,
     value: Value,
     kinds: QueueKinds,
-    feature: Feature,
+    log_format: u32,
 ) -> Argument {
-    Argument { feature: Some(feature), ..row(Origin::Warren, name, value, kinds) }
+    Argument { log_format, ..row(Origin::Warren, name, value, kinds) }
 }
 
 /// A policy key that changes no queue setting.
@@ -72,13 +71,12 @@ impl Argument {
         self
     }
 
-    pub(super) const fn extended_to(mut self, kind: QueueKind, feature: Option<Feature>) -> Self {
+    pub(super) const fn extended_to(mut self, kind: QueueKind) -> Self {
         self.extended_to = Some(kind);
-        self.feature = feature;
         self
     }
 
-    /// Adds a policy key with the argument's values, queue types and feature, and its name without `x-`.
+    /// Adds a policy key with the argument's values, queue types and log format, and its name without `x-`.
     pub(super) const fn policy(mut self, label: &'static str, merge: Merge) -> Self {
         self.policy = Some(PolicyKey {
             name: self.name.split_at("x-".len()).1,
@@ -90,7 +88,7 @@ impl Argument {
             wins_on: None,
             operator: None,
             legacy_operator: false,
-            feature: if self.extended_to.is_some() { None } else { self.feature },
+            log_format: self.log_format,
         });
         self
     }
@@ -145,9 +143,9 @@ impl Argument {
         self
     }
 
-    pub(super) const fn key_needs(mut self, feature: Feature) -> Self {
+    pub(super) const fn key_needs(mut self, log_format: u32) -> Self {
         if let Some(key) = &mut self.policy {
-            key.feature = Some(feature);
+            key.log_format = log_format;
         }
         self
     }

@@ -10,7 +10,7 @@ mod table;
 pub use table::ARGUMENTS;
 
 use crate::table::bytes;
-use crate::{AMQPValue, Feature, FieldTable};
+use crate::{AMQPValue, FieldTable};
 
 /// The type of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,8 +164,8 @@ pub struct Argument {
     pub requires: Option<&'static str>,
     /// An argument that cannot be combined with this one.
     pub conflicts_with: Option<&'static str>,
-    /// The feature that the argument needs. If `extended_to` is set, only that queue type needs it.
-    pub feature: Option<Feature>,
+    /// The log format that added the argument, or 0 if it needs none.
+    pub log_format: u32,
     /// Whether a STOMP header of this name sets the argument.
     pub is_header: bool,
     /// The effect, in Markdown. Empty if the docs and the management UI do not offer the argument.
@@ -185,7 +185,7 @@ pub struct PolicyKey {
     pub stored: Value,
     /// The queue types that a policy with this key matches. The key has an effect only on [`Argument::kinds`].
     pub reach: QueueKinds,
-    /// The reach in policies that were set before [`Feature::RabbitMqRouting`].
+    /// The reach in policies that were set before log format 10.
     pub legacy_reach: QueueKinds,
     /// How an argument is merged with a policy's value.
     pub merge: Merge,
@@ -193,10 +193,10 @@ pub struct PolicyKey {
     pub wins_on: Option<QueueKind>,
     /// How an operator policy's value is merged with a user policy's; `None` if it may not set the key.
     pub operator: Option<Merge>,
-    /// Whether operator policies could set the key before [`Feature::RabbitMqRouting`].
+    /// Whether operator policies could set the key before log format 10.
     pub legacy_operator: bool,
-    /// The feature that a policy with this key needs.
-    pub feature: Option<Feature>,
+    /// The log format that added the key, or 0 if it needs none. Replicas check it, so it must never change.
+    pub log_format: u32,
 }
 
 impl Argument {
@@ -223,12 +223,6 @@ impl Argument {
     #[must_use]
     pub fn is_ignored(&self) -> bool {
         self.origin == Origin::RabbitMq && self.effect.is_empty()
-    }
-
-    /// Returns the feature that the argument needs on a queue type.
-    #[must_use]
-    pub fn feature_on(&self, kind: QueueKind) -> Option<Feature> {
-        self.feature.filter(|_| self.extended_to.is_none_or(|extended| extended == kind))
     }
 }
 

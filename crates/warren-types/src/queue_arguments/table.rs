@@ -8,7 +8,8 @@ use super::Value::{
 };
 use super::builder::{extension, original, policy_only, row};
 use super::{Argument, QueueKinds};
-use crate::Feature::{DeduplicationPolicies, Groups, History, Parking};
+use crate::Feature::Parking;
+use crate::log_format::{DEDUPLICATION_POLICIES, GROUPS, RELEASE_0_3};
 
 const ALL: QueueKinds = &QueueKind::ALL;
 const QUEUES: QueueKinds = &[Classic, Quorum];
@@ -92,75 +93,75 @@ pub static ARGUMENTS: &[Argument] = &[
         .policy("queue leader locator value", Second),
     original("x-consumer-disconnected-timeout", COUNT, QUORUM)
         .policy("consumer disconnected timeout", Min).reach(ALL),
-    original("x-consumer-timeout", COUNT, QUEUES).extended_to(Classic, None)
+    original("x-consumer-timeout", COUNT, QUEUES).extended_to(Classic)
         .policy("consumer timeout", Min).reach(ALL)
         .effect("A delivery that stays unacknowledged for this many milliseconds is requeued; 0 disables the timeout"),
 
     row(Plugin, "x-message-deduplication", Boolean, QUEUES)
-        .policy("boolean", Second).keeps_prefix().reach(ALL).key_needs(DeduplicationPolicies)
+        .policy("boolean", Second).keeps_prefix().reach(ALL).key_needs(DEDUPLICATION_POLICIES)
         .effect("If `true`, the queue [drops duplicates](deduplication.md)"),
     row(PluginOption, "x-deduplication-header", Text, QUEUES),
     row(PluginOption, "x-deduplication-scope", SCOPE, QUEUES)
-        .policy("deduplication scope", First).key_needs(DeduplicationPolicies),
+        .policy("deduplication scope", First).key_needs(DEDUPLICATION_POLICIES),
     row(PluginOption, "x-default-deduplication-scope", SCOPE, QUEUES).no_header(),
     // The leader keeps the keys in memory.
     row(PluginOption, "x-cache-size", Integer(1, 1_000_000), QUEUES)
-        .policy("cache size", First).keeps_prefix().reach(ALL).key_needs(DeduplicationPolicies),
+        .policy("cache size", First).keeps_prefix().reach(ALL).key_needs(DEDUPLICATION_POLICIES),
     row(PluginOption, "x-cache-ttl", Ttl(1), QUEUES)
-        .policy("cache TTL", First).keeps_prefix().reach(ALL).key_needs(DeduplicationPolicies),
+        .policy("cache TTL", First).keeps_prefix().reach(ALL).key_needs(DEDUPLICATION_POLICIES),
     policy_only("x-cache-persistence", "cache persistence", OneOf(&["disk", "memory"], ""), ALL)
-        .key_needs(DeduplicationPolicies),
+        .key_needs(DEDUPLICATION_POLICIES),
 
-    extension("x-group-by", GroupBy, QUEUES, Groups).conflicts_with("x-max-priority")
+    extension("x-group-by", GroupBy, QUEUES, GROUPS).conflicts_with("x-max-priority")
         .policy("group key source", First)
         .effect("Source of a message's [group key](message-groups.md#groups): `routing-key`, `header:NAME` or \
                  `property:NAME`"),
-    extension("x-group-concurrency", Integer(0, u32::MAX as i64), QUEUES, Groups).requires("x-group-by")
+    extension("x-group-concurrency", Integer(0, u32::MAX as i64), QUEUES, GROUPS).requires("x-group-by")
         .policy("group concurrency", MinOrZero).operator(MinOrZero)
         .effect("Maximum number of unacknowledged messages per group. The default of 1 keeps strict order; 0 is \
                  unlimited"),
-    extension("x-group-rate", Rate, QUEUES, Groups).requires("x-group-by")
+    extension("x-group-rate", Rate, QUEUES, GROUPS).requires("x-group-by")
         .policy("group rate", MinFraction).operator(MinFraction)
         .effect("Maximum deliveries per second for each group"),
-    extension("x-group-max-length", COUNT, QUEUES, Groups).requires("x-group-by")
+    extension("x-group-max-length", COUNT, QUEUES, GROUPS).requires("x-group-by")
         .policy("maximum group length", Min).operator(Min)
         .effect("Maximum number of ready messages per group"),
-    extension("x-group-on-failure", ON_FAILURE, QUEUES, Groups).requires("x-group-by")
+    extension("x-group-on-failure", ON_FAILURE, QUEUES, GROUPS).requires("x-group-by")
         .policy("group failure mode", First)
         .effect("What a group does after a message fails: `continue`, or `hold` until an operator resumes it"),
-    extension("x-delivery-rate", Rate, QUEUES, Groups)
+    extension("x-delivery-rate", Rate, QUEUES, GROUPS)
         .policy("delivery rate", MinFraction).operator(MinFraction)
         .effect("Maximum [deliveries per second](message-groups.md#rate-limits) for the whole queue"),
-    extension("x-message-keys", Boolean, QUEUES, Groups).conflicts_with("x-message-deduplication")
+    extension("x-message-keys", Boolean, QUEUES, GROUPS).conflicts_with("x-message-deduplication")
         .policy("message keys flag", First)
         .effect("If `true`, publishers can [replace and cancel](message-groups.md#message-keys) waiting messages"),
-    extension("x-delayed-retry-multiplier", Number(1.0, 1000.0), QUEUES, Groups).requires("x-delayed-retry-min")
+    extension("x-delayed-retry-multiplier", Number(1.0, 1000.0), QUEUES, GROUPS).requires("x-delayed-retry-min")
         .policy("delayed retry multiplier", MinFraction).operator(First)
         .effect("Factor by which the [retry delay](message-groups.md#retries) grows with each attempt, from 1 to 1000"),
-    extension("x-delayed-retry-jitter", Number(0.0, 1.0), QUEUES, Groups).requires("x-delayed-retry-min")
+    extension("x-delayed-retry-jitter", Number(0.0, 1.0), QUEUES, GROUPS).requires("x-delayed-retry-min")
         .policy("delayed retry jitter", MinFraction).operator(First)
         .effect("Maximum fraction by which a retry delay is randomly shortened, from 0 to 1"),
-    extension("x-history-ttl", Ttl(0), QUEUES, History)
+    extension("x-history-ttl", Ttl(0), QUEUES, RELEASE_0_3)
         .policy("history TTL", Min).operator(Min)
         .effect("Milliseconds for which a durable queue keeps a removed message in its [history](../reference/history.md); 0 keeps \
                  none"),
-    extension("x-history-max-bytes", POSITIVE, QUEUES, History)
+    extension("x-history-max-bytes", POSITIVE, QUEUES, RELEASE_0_3)
         .policy("maximum history size", Min).operator(Min)
         .effect("Maximum total body size of the history. The default is 1 GiB"),
-    extension("x-parked-ttl", Ttl(0), QUEUES, Parking)
+    extension("x-parked-ttl", Ttl(0), QUEUES, Parking.log_format())
         .policy("TTL of parked messages", Min).operator(Min)
         .effect("Milliseconds after which a [parked](#dead-lettering) message is erased. By default it never is"),
-    extension("x-parked-max-bytes", POSITIVE, QUEUES, Parking)
+    extension("x-parked-max-bytes", POSITIVE, QUEUES, Parking.log_format())
         .policy("maximum size of parked messages", Min).operator(Min)
         .effect("Maximum total body size of the parked messages. By default there is no limit"),
 
-    row(RabbitMq, "x-delayed-retry-type", RETRY_TYPE, QUEUES).extended_to(Classic, Some(Groups))
+    row(RabbitMq, "x-delayed-retry-type", RETRY_TYPE, QUEUES).extended_to(Classic)
         .policy("delayed retry type", Second).reach(ALL).legacy_reach(QUORUM).operator(First)
         .effect("The redeliveries that are [delayed](#retries): `failed`, `returned`, `all` or `disabled`"),
-    row(RabbitMq, "x-delayed-retry-min", COUNT, QUEUES).extended_to(Classic, Some(Groups))
+    row(RabbitMq, "x-delayed-retry-min", COUNT, QUEUES).extended_to(Classic)
         .policy("delayed retry minimum", Min).reach(ALL).legacy_reach(QUORUM).operator(Max)
         .effect("Delay before the first retry, in milliseconds"),
-    row(RabbitMq, "x-delayed-retry-max", COUNT, QUEUES).extended_to(Classic, Some(Groups))
+    row(RabbitMq, "x-delayed-retry-max", COUNT, QUEUES).extended_to(Classic)
         .policy("delayed retry maximum", Min).reach(ALL).legacy_reach(QUORUM).operator(Min)
         .effect("Maximum retry delay, in milliseconds"),
 

@@ -46,8 +46,6 @@ pub(crate) struct Ledger {
     pub(crate) allowed_drops: u64,
     /// Whether a clock has been wrong. A filter's times may then select entries that have not been listed.
     pub(crate) has_clock_skew: bool,
-    /// Whether the run begins under an upgrade hold, during which entries record no connection.
-    pub(crate) has_hold: bool,
     pub(crate) is_finished: bool,
 }
 
@@ -111,7 +109,6 @@ impl Ledger {
             changes: 0,
             allowed_drops: 0,
             has_clock_skew: false,
-            has_hold: false,
             is_finished: false,
         }
     }
@@ -214,10 +211,7 @@ impl Ledger {
             let (reason, removed_at) = (found.cause.reason, found.removed_at);
             let entry = Entry { stored, reason, removed_at, gone_after: None };
             let host = found.cause.actor.connection.as_ref().map(|connection| &connection.host);
-            if !self.has_hold
-                && !found.cause.actor.consumer.is_empty()
-                && host.is_none_or(|host| host.is_empty())
-            {
+            if !found.cause.actor.consumer.is_empty() && host.is_none_or(|host| host.is_empty()) {
                 self.violation(format_args!("actor: {location:?} names a consumer without its host"));
             }
             match self.entries.get(&location) {

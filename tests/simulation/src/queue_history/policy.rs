@@ -34,7 +34,7 @@ pub(crate) async fn enable(context: ClientContext, admin: AdminClient, mut rng: 
     admin.retry("set the history policy", |admin| async move { admin.put_policy(policy).await }).await;
 }
 
-/// Waits until the cluster has the log format that a history needs.
+/// Waits until the cluster has the log format that parking needs, which the history workloads check.
 pub(super) async fn await_upgrade(context: &ClientContext) {
     while context.controls.is_upgrading.load(Ordering::Relaxed) {
         sleep(RETRY_INTERVAL).await;

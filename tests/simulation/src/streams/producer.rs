@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use tokio::time::{Duration, Instant};
 
@@ -59,13 +58,6 @@ struct Producer {
 
 pub(super) async fn run(workload: StreamWorkload, number: u32, stream: Stream, kind: Kind, mut rng: Rng) {
     let name = format!("producer{number}");
-    // The previous log format cannot fence a producer.
-    while kind == Kind::Restarting && workload.context.controls.is_upgrading.load(Ordering::Relaxed) {
-        pause(&mut rng, 200).await;
-        if workload.phase() > Phase::Faults {
-            return;
-        }
-    }
     workload.ledger().producer_started(number);
     let mut producer = Producer {
         workload: workload.clone(),

@@ -2,7 +2,6 @@
 //! the next id. The server may refuse the message, but must store it if it confirms it.
 
 use std::io;
-use std::sync::atomic::Ordering;
 
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant, timeout};
@@ -42,10 +41,6 @@ pub(super) async fn run(workload: StreamWorkload, publisher: u32, mut rng: Rng) 
         pause(&mut rng, 4000).await;
         if workload.phase() > Phase::Faults {
             return;
-        }
-        // The previous log format cannot fence a producer.
-        if workload.context.controls.is_upgrading.load(Ordering::Relaxed) {
-            continue;
         }
         workload.ledger().producer_started(publisher);
         let mut rivals = JoinSet::new();

@@ -98,7 +98,6 @@ impl World {
         let Some(workload) = &run.workload else { return };
         workload.jobs().may_evict = run.has_disk_pressure;
         let mut ledger = workload.ledger();
-        ledger.has_hold = self.mix.has_hold;
         ledger.has_clock_skew |= self.machines.iter().any(|machine| machine.clock_skew_s != 0);
         if !run.has_disk_pressure && !now.is_multiple_of(POLL_INTERVAL_MS) {
             return;

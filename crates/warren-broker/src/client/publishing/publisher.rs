@@ -22,7 +22,6 @@ use crate::access::Gate;
 use crate::audit::Protocol;
 use crate::client::caller::Caller;
 use crate::client::requests::dead_letter_barrier::DeadLetterBarrier;
-use crate::client::requests::link::check_upgraded;
 use crate::client::stats::channel_counts::{ChannelCounters, Subject};
 use crate::client::stats::unroutable::UnroutableBatch;
 use crate::connections::sizes::Sizes;
@@ -109,8 +108,6 @@ pub(crate) struct Publisher {
     hold_deadline: Option<Instant>,
     /// Whether the client speaks AMQP 1.0, in which a failed publish closes no channel.
     is_amqp_10: bool,
-    /// The result of checking that every node supports AMQP 1.0, as of the last refresh.
-    upgrade_check: Result<(), AmqpError>,
     /// The channels with a direct reply-to consumer, and their reply queues.
     reply_queues: HashMap<ChannelNumber, (SubscriptionId, ShortStr)>,
     /// Whether the virtual host is traced.
@@ -156,7 +153,6 @@ impl Publisher {
             closed: Vec::new(),
             hold_deadline: None,
             is_amqp_10: protocol == Protocol::Amqp10,
-            upgrade_check: Ok(()),
             reply_queues: HashMap::new(),
             is_traced: false,
             traced: Vec::new(),
@@ -257,7 +253,6 @@ impl Publisher {
         if publish.message.format.is_for_streams() {
             return self.router.resolve_stream(&publish.message.routing_key);
         }
-        self.upgrade_check.clone()?;
         let (mut extra, mut on_duplicate_error) = (Vec::new(), None);
         let plain = is_plain(&publish.message);
         if !plain {
@@ -305,9 +300,6 @@ impl Publisher {
         if self.router.refresh() {
             let catalogue = caller.broker.catalogue().read();
             self.is_traced = catalogue.vhost_metadata(&caller.vhost).is_some_and(|vhost| vhost.traced);
-            if self.is_amqp_10 {
-                self.upgrade_check = check_upgraded(&catalogue);
-            }
         }
     }
 

@@ -19,7 +19,6 @@ use crate::publishing::delay::{self, MessageVariants};
 use crate::publishing::routing::hashed_property;
 use crate::queues::internal::is_internal_target;
 use crate::random::random_u64;
-use crate::streams::state::check_upgraded;
 
 /// The maximum number of cached routes per connection. The cache is cleared when it is full.
 const CACHE_MAX: usize = 4096;
@@ -264,7 +263,6 @@ impl Router {
             Access::Write,
             &name.to_string_lossy(),
         )?;
-        check_upgraded(&catalogue)?;
         let route =
             Route { targets: vec![(spec.host, vec![spec.id])], immediate_count: 1, ..Route::default() };
         let stamp = self.catalogue.route_versions().stamp(RouteDependency::Queue(&self.vhost, &spec.name));

@@ -105,9 +105,6 @@ async fn subscribe_to(
     subscription: SubscriptionId,
 ) -> Result<(Reply, Arc<QueueSpec>), AmqpError> {
     check_consumer_arguments(&spec, &consume.arguments)?;
-    if consume.uses_credit {
-        link::check_upgraded(&caller.broker.catalogue().read())?;
-    }
     let single_active = is_single_active(&spec);
     // The exclusive flag applies only to classic queues. Stream consumers are never exclusive, and quorum
     // queues ignore the flag.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_catalogue::{Catalogue, Feature, QueueKind, no_queue};
+use warren_catalogue::{QueueKind, no_queue};
 use warren_proto::session::SessionRequest;
 use warren_types::link::{BindingPath, LinkReply, LinkRequest, QueueDetails, QueueType};
 use warren_types::request::{QueueDeclare, Reply};
@@ -37,17 +37,6 @@ pub(super) async fn perform(
     }
 }
 
-/// Checks that every node can handle AMQP 1.0. An older node would deliver a message's sections as its payload, and
-/// would ignore credit and filters if it became a queue's leader.
-///
-/// # Errors
-/// Returns 406 with the name of a node that runs an older release.
-pub(in crate::client) fn check_upgraded(catalogue: &Catalogue) -> Result<(), AmqpError> {
-    catalogue.require(Feature::Amqp10).map_err(|awaiting| {
-        AmqpError::new(ReplyCode::PreconditionFailed, awaiting.protocol_refusal("AMQP 1.0"))
-    })
-}
-
 pub(super) fn queue_type(spec: &QueueSpec) -> QueueType {
     match QueueKind::of(&spec.arguments) {
         QueueKind::Classic => QueueType::Classic,
@@ -62,7 +51,6 @@ async fn check_target(caller: &Caller, exchange: &str, queue: Option<String>) ->
         find_queue(caller, &queue).await?;
     }
     let catalogue = caller.broker.catalogue().read();
-    check_upgraded(&catalogue)?;
     check_publishable(&catalogue, &caller.vhost, exchange).map(|()| Reply::Done)
 }
 

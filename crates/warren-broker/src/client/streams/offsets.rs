@@ -14,7 +14,6 @@ use crate::access::{Gate, RemoteDecisions, resource_check};
 use crate::client::authorize::authorize_stream;
 use crate::client::commands::Task;
 use crate::session::handle::SessionInput;
-use crate::streams::state::check_upgraded;
 
 /// The number of inputs that may wait for a session before stored offsets are dropped. Only a connection that an alarm
 /// blocks can reach it, because any other one is no longer read.
@@ -109,7 +108,6 @@ impl StreamClient {
                 gate.check(&catalogue, &resource_check(&caller.vhost, access, Resource::Queue(stream)))?;
             }
             let spec = authorize_stream(&catalogue, &caller.principal, &caller.vhost, access, stream)?;
-            check_upgraded(&catalogue)?;
             (spec.host, spec.id)
         };
         if stored.reference.len() > REFERENCE_MAX_BYTES {

@@ -167,9 +167,7 @@ impl Producer {
     ) -> Result<Self, AmqpError> {
         let owners = Arc::new(Owners::new(streams, &spec, &reference));
         let (mut reads, mut verdicts, mut declared_at) = (SequenceReads::default(), Verdicts::default(), 0);
-        let read = read.filter(|read| {
-            read.stream == spec.id && read.reference == reference && owners.fence.is_supported()
-        });
+        let read = read.filter(|read| read.stream == spec.id && read.reference == reference);
         let has_read_first = read.is_some();
         if !reference.is_empty() {
             // A publisher that was declared after the read may be this client's retry. If it has published, this

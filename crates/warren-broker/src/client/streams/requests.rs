@@ -15,7 +15,6 @@ use super::topology;
 use crate::client::authorize::find_stream;
 use crate::client::caller::Caller;
 use crate::streams::member::Member;
-use crate::streams::state::check_upgraded;
 use crate::streams::status::{confirm_leader, resolve, status};
 
 /// `producer` is the connection's publisher whose sequence the request reads, if any. `read` is the sequence that
@@ -31,7 +30,6 @@ pub(super) async fn perform(
     let reply = match request {
         StreamRequest::DeclarePublisher { id, reference, stream } => {
             let spec = find(caller, Access::Write, &stream).await?;
-            check_upgraded(&broker.catalogue().read())?;
             let producer = Producer::declare(&broker.streams, spec, reference, read).await?;
             return Ok(Outcome::Publisher(id, producer));
         }

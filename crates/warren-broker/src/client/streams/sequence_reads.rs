@@ -61,7 +61,7 @@ impl SequenceReads {
             let contents: Vec<_> = records.iter().map(|record| (record.read, record.owner.epoch())).collect();
             let index = choose_record(&contents, sequence, &tried);
             let Some(record) = index.and_then(|index| records.get(index)) else { return Ok(()) };
-            if !record.owner.is_supported() || record.replace(sequence).await? {
+            if record.replace(sequence).await? {
                 return Ok(());
             }
             tried.extend(index);

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use warren_catalogue::Feature;
 use warren_proto::operate::history::{Appended, HistoryReply, HistoryRequest, SummarizeHistory};
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_queue::ControlError;
@@ -97,10 +96,7 @@ pub(super) async fn handle_request(
 
 /// Returns the limits of the entries that a queue still has, although it has lost its policy.
 pub(crate) async fn recorded_limits(sessions: &Arc<Sessions>, queue: QueueId) -> Option<HistoryLimits> {
-    let host = {
-        let catalogue = sessions.cluster.catalogue().read();
-        catalogue.queue_by_id(queue).filter(|_| catalogue.supports(Feature::ExactReplays))?.host
-    };
+    let host = sessions.cluster.catalogue().read().queue_by_id(queue)?.host;
     let QueueHost::Shard(shard) = host else { return None };
     if let Some(replica) = sessions.cluster.raft().replica(shard) {
         return replica.with_histories(|store| store.index(queue)?.limits());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use warren_catalogue::{Catalogue, Feature};
+use warren_catalogue::Catalogue;
 use warren_types::QueueSpec;
 use warren_types::history::{Actor, Operation};
 
@@ -13,17 +13,14 @@ use crate::random::random_u64;
 pub struct Purge {
     /// The number of messages that it has removed.
     pub messages: u64,
-    /// Its ID in the queue's history; `None` without a history, and until the cluster has log format 11.
+    /// Its ID in the queue's history; `None` without a history.
     pub operation: Option<u64>,
 }
 
 impl Purge {
     /// Returns the actor of the purge's next command.
     pub(crate) fn actor(&mut self, catalogue: &Catalogue, queue: &QueueSpec, user: Arc<str>) -> Actor {
-        if self.operation.is_none()
-            && catalogue.supports(Feature::ExactReplays)
-            && catalogue.history_limits(queue.id).is_some()
-        {
+        if self.operation.is_none() && catalogue.history_limits(queue.id).is_some() {
             self.operation = Some(Operation::id_from(random_u64()));
         }
         let operation = self.operation.map(|id| Operation { id, messages: self.messages });

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use warren_catalogue::Feature;
 use warren_proto::history::HistoryUsage;
 use warren_proto::operate::history::{HistoryFilter, HistorySummary, ReplayHistory, SummarizeHistory};
 use warren_proto::shard::StoredMessage;
@@ -121,13 +120,9 @@ impl HistorySource {
             // A leader that has not applied the queue's deletion yet would leave out the deleted messages.
             cluster.linearize().await.ok()?;
         }
-        let (host, limits, outlasts_policy) = {
+        let (host, limits) = {
             let catalogue = cluster.catalogue().read();
-            (
-                catalogue.current_or_deleted_queue(queue)?.host,
-                catalogue.history_limits(queue),
-                catalogue.supports(Feature::ExactReplays),
-            )
+            (catalogue.current_or_deleted_queue(queue)?.host, catalogue.history_limits(queue))
         };
         let QueueHost::Shard(shard) = host else { return None };
         let inspector = if cluster.is_read_only() {
@@ -144,7 +139,7 @@ impl HistorySource {
         let (replica, now) = (cluster.raft().replica(shard)?, clock::now());
         let open = move || {
             let mut view = replica.with_histories(|store| HistoryView::new(store, queue));
-            let limits = limits.or(view.limits().filter(|_| outlasts_policy));
+            let limits = limits.or(view.limits());
             if limits.is_none() {
                 view.retain_parked();
             }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use warren_catalogue::{Catalogue, Feature, holding_exchange, is_hidden, is_internal, is_stream};
+use warren_catalogue::{Catalogue, holding_exchange, is_hidden, is_internal, is_stream};
 use warren_queue::QueueDirectory;
 use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::history::HistoryLimits;
@@ -39,7 +39,6 @@ impl QueueDirectory for Directory<'_> {
 
     fn allows_segments(&self, id: QueueId) -> bool {
         self.0.queue_by_id(id).is_some_and(|spec| is_stream(&spec.arguments) && !is_internal(&spec.name))
-            && self.0.supports(Feature::StreamSegments)
     }
 
     /// All consumers of an MQTT session's queue are exclusive.
@@ -49,35 +48,14 @@ impl QueueDirectory for Directory<'_> {
             .is_none_or(|spec| spec.exclusive.is_none() && !spec.name.starts_with("mqtt-subscription-"))
     }
 
-    fn supports_takeover(&self) -> bool {
-        self.0.supports(Feature::Takeover)
-    }
-
-    fn supports_unreserve(&self) -> bool {
-        self.0.supports(Feature::Unreserve) && !is_bug_injected(InjectedBug::KeepReservations)
-    }
-
-    fn supports_order_marks(&self) -> bool {
-        self.0.supports(Feature::QueueAlterations)
-    }
-
-    fn supports_stored_deletions(&self) -> bool {
-        self.0.supports(Feature::Preconditions) && !is_bug_injected(InjectedBug::IgnorePreconditions)
-    }
-
-    fn supports_exact_replays(&self) -> bool {
-        self.0.supports(Feature::ExactReplays)
-    }
-
-    fn supports_groups(&self) -> bool {
-        self.0.supports(Feature::Groups)
+    fn stores_deletions(&self) -> bool {
+        !is_bug_injected(InjectedBug::IgnorePreconditions)
     }
 
     fn allows_scheduling(&self, id: QueueId) -> bool {
-        self.0.supports(Feature::Groups)
-            && self.0.queue_by_id(id).is_some_and(|spec| {
-                holding_exchange(&spec.name).is_some() || (!is_internal(&spec.name) && !is_hidden(&spec.name))
-            })
+        self.0.queue_by_id(id).is_some_and(|spec| {
+            holding_exchange(&spec.name).is_some() || (!is_internal(&spec.name) && !is_hidden(&spec.name))
+        })
     }
 
     fn newest(&self) -> QueueId {

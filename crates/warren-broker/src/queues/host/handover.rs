@@ -10,9 +10,9 @@ use tracing::{debug, info};
 use warren_proto::session::LeaderFrame;
 use warren_queue::{HandoverStage, LeaderMove};
 use warren_raft::{HANDOVER_TIMEOUT, HandoverRequest};
+use warren_store::simulation::{InjectedBug, is_bug_injected};
 
 use super::HostTask;
-use super::directory::Directory;
 use crate::queues::hosts::HostInput;
 
 /// Interval between checks of a handover's progress.
@@ -122,7 +122,7 @@ impl HostTask {
         if self.consumer_groups.has_members() {
             return Some("a stream has single active consumers");
         }
-        self.machine.handover_obstacle(self.clock.now(), &Directory(&self.catalogue.read(), self.host))
+        self.machine.handover_obstacle(self.clock.now())
     }
 
     /// Returns whether the host has stopped serving.
@@ -160,9 +160,8 @@ impl HostTask {
         // Later requests wait until this function returns and drops them.
         let _later_requests = self.handover_requests.take();
         let mut uncommitted = self.machine.stats().in_flight;
-        let last =
-            self.machine.release_marks(self.clock.now(), &Directory(&self.catalogue.read(), self.host));
-        if let Some(record) = last {
+        let last = self.machine.release_marks(self.clock.now());
+        if let Some(record) = last.filter(|_| !is_bug_injected(InjectedBug::KeepReservations)) {
             self.record(record, &mut Vec::new());
             uncommitted += 1;
         }

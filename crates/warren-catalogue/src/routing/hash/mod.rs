@@ -28,12 +28,11 @@ const WEIGHT_MAX: i64 = 10_000;
 
 impl Catalogue {
     /// Returns the hashing to propose for a new exchange: the `imported` one, or else RabbitMQ's. The result is
-    /// `None` for a type that does not hash, and the default while some node supports nothing else.
+    /// `None` for a type that does not hash.
     #[must_use]
     pub fn hashing_for(&self, exchange: &ExchangeRecord, imported: Option<Hashing>) -> Option<Hashing> {
         let hashes = matches!(inner_kind(exchange), ExchangeKind::ConsistentHash | ExchangeKind::ModulusHash);
         hashes.then(|| match imported {
-            _ if !self.may_store_new_routing() => Hashing::default(),
             Some(legacy @ Hashing::Legacy { .. }) => legacy,
             Some(Hashing::RabbitMq { .. }) | None => Hashing::RabbitMq { ring: Vec::new() },
         })

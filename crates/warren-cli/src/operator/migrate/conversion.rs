@@ -3,7 +3,6 @@
 //! Neither an AMQP 0-9-1 delivery nor the HTTP API shows a message's protocol, so this uses the old broker's counters.
 
 use serde_json::Value;
-use warren_types::Feature;
 
 use super::old_broker::{Client, OldBroker};
 use super::queue::QueueName;
@@ -32,14 +31,14 @@ impl Conversion {
             return Ok(None);
         }
         let (overview, nodes) = (old.get("/api/overview")?, old.list("/api/nodes")?);
-        // Since this format, Warren delivers AMQP 1.0 messages to the links unconverted.
-        let format = old.get("/api/warren/upgrade").ok().and_then(|status| number(&status, "enabled_format"));
+        // Warren delivers AMQP 1.0 messages to the links unconverted.
+        let is_warren = text(&overview, "product_name") == "Warren";
         let is_rabbitmq_3 = text(&overview, "rabbitmq_version").starts_with("3.");
         let has_plugin = nodes
             .iter()
             .flat_map(|node| items(node, "enabled_plugins"))
             .any(|name| name == "rabbitmq_amqp1_0");
-        if format >= Some(Feature::RabbitMqRouting.log_format().into()) || (is_rabbitmq_3 && !has_plugin) {
+        if is_warren || (is_rabbitmq_3 && !has_plugin) {
             return Ok(None);
         }
         let has_publishers = |node: &Value| {

@@ -57,7 +57,9 @@ impl ApiRequest<'_> {
         let (formats, own_name) = (self.admin.log_formats(), self.admin.node_name());
         // A member that this node has replaced can have the same name.
         let own = formats.announced.iter().filter(|(name, _)| *name == own_name);
-        own.map(|(_, format)| *format).min().is_some_and(|format| format > formats.enabled.max(MINIMUM_LOG_FORMAT))
+        own.map(|(_, format)| *format)
+            .min()
+            .is_some_and(|format| format > formats.enabled.max(MINIMUM_LOG_FORMAT))
     }
 
     pub(crate) async fn finalize_upgrade(&self) -> Result<Reply, ApiError> {

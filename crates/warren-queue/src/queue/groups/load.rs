@@ -102,7 +102,7 @@ impl Groups {
 
 impl Queue {
     /// Brings the groups and the stored state up to date. Call it before the queue is served.
-    pub(in crate::queue) fn prepare_groups(&mut self, now: UnixMillis, revision: u64, may_store: bool) {
+    pub(in crate::queue) fn prepare_groups(&mut self, now: UnixMillis, revision: u64) {
         if self.update_catalogue_wait(now, revision) {
             return;
         }
@@ -110,8 +110,7 @@ impl Queue {
             return;
         };
         let Some(groups) = self.schedule.groups_mut() else {
-            // The settings have no groups while an older node is a member. The groups' state must outlast that.
-            if self.settings.is_known() && may_store && !stored.queue().group_by.is_empty() {
+            if self.settings.is_known() && !stored.queue().group_by.is_empty() {
                 stored.commit_queue(|queue| (queue.group_by, queue.revision) = (Bytes::new(), revision));
                 stored.clear_groups();
                 stored.index_mut().clear();

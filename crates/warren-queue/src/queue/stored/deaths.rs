@@ -27,16 +27,15 @@ impl Queue {
         }
     }
 
-    /// Stores the new deaths, no earlier than the holds that they cause. `may_store` is false while a leader of an older
-    /// release could settle a message and leave its entry.
-    pub(crate) fn store_deaths(&mut self, may_store: bool) {
+    /// Stores the new deaths, no earlier than the holds that they cause.
+    pub(crate) fn store_deaths(&mut self) {
         if !self.inventory.dead_letters().has_unstored()
             || self.is_loading_stored_state()
             || self.schedule.groups().is_some_and(|groups| groups.has_unresolved_failures())
         {
             return;
         }
-        for death in self.inventory.dead_letters_mut().take_unstored().into_iter().filter(|_| may_store) {
+        for death in self.inventory.dead_letters_mut().take_unstored() {
             let stored = self.stored.get_or_insert_default();
             let before = stored.return_entry(death.position);
             if before.death.is_none() {

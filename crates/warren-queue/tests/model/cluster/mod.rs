@@ -254,7 +254,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn hand_over(&mut self) {
-        if self.leader.handover_obstacle(self.now, &self.directory).is_some() {
+        if self.leader.handover_obstacle(self.now).is_some() {
             return;
         }
         for stage in [HandoverStage::Finishing, HandoverStage::Flushing] {
@@ -264,7 +264,7 @@ impl<'a> Cluster<'a> {
                 return self.leader.cancel_handover();
             }
         }
-        if let Some(record) = self.leader.release_marks(self.now, &self.directory) {
+        if let Some(record) = self.leader.release_marks(self.now) {
             self.store.apply(record);
         }
         self.replace_leader(LeaderChange::Handover);

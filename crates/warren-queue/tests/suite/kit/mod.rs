@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use warren_proto::history::HistoryOp;
 use warren_proto::session::{
     Attach, Delivery, Held, HomeFrame, LeaderFrame, SessionRequest, SessionResponse, Subscribe,
     SubscribeOutcome,
@@ -36,8 +37,6 @@ pub struct Directory {
     pub lookups: Cell<usize>,
     /// The number of times that the leader has measured a queue for its virtual host.
     pub charges: Cell<usize>,
-    /// Whether a node runs release 0.2.0.
-    pub has_old_node: bool,
     pub allows_segments: bool,
     /// The deleted queues that can be restored, and the limits of their histories.
     pub deleted: BTreeMap<QueueId, HistoryLimits>,
@@ -109,18 +108,6 @@ impl QueueDirectory for Directory {
 
     fn allows_segments(&self, _: QueueId) -> bool {
         self.allows_segments
-    }
-
-    fn supports_takeover(&self) -> bool {
-        !self.has_old_node
-    }
-
-    fn supports_exact_replays(&self) -> bool {
-        !self.has_old_node
-    }
-
-    fn supports_unreserve(&self) -> bool {
-        !self.has_old_node
     }
 
     fn revision(&self) -> u64 {
@@ -267,6 +254,24 @@ impl Harness {
         self.flush();
     }
 
+    /// Rewrites the store as an old release would have left it: without the settings that its leader has used, and without
+    /// the limits of histories. Call [`Self::fail_over`] next.
+    pub fn rewrite_in_old_format(&mut self) {
+        const SETTINGS_LANE: u64 = 0x204;
+        self.store = MemoryStore::new();
+        for mut record in self.records.clone() {
+            record
+                .ops
+                .retain(|op| !matches!(op, Op::Reserve { queue, .. } if queue.0 >> 48 == SETTINGS_LANE));
+            for op in &mut record.ops {
+                if let Op::History(HistoryOp::Archive(archive)) = op {
+                    archive.limits = None;
+                }
+            }
+            self.store.apply(record);
+        }
+    }
+
     /// Runs all stages of a handover. Call [`Self::fail_over`] next.
     pub fn prepare_handover(&mut self) {
         for stage in [HandoverStage::Finishing, HandoverStage::Flushing] {
@@ -274,13 +279,13 @@ impl Harness {
             self.flush();
             assert!(self.leader.is_handover_stage_complete(), "{stage:?}");
         }
-        if let Some(record) = self.leader.release_marks(self.now, &self.directory) {
+        if let Some(record) = self.leader.release_marks(self.now) {
             self.store.apply(record);
         }
     }
 
     pub fn obstacle(&self) -> Option<&'static str> {
-        self.leader.handover_obstacle(self.now, &self.directory)
+        self.leader.handover_obstacle(self.now)
     }
 
     pub fn input(&mut self, input: Input) {

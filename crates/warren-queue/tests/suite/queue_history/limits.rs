@@ -52,25 +52,16 @@ fn an_idle_queue_that_loses_its_policy_keeps_its_entries_for_their_last_ttl() {
 
 #[test]
 fn the_limits_of_earlier_entries_are_recorded_once_the_upgrade_is_complete() {
-    let mut harness = Harness::with(config(), Directory { has_old_node: true, ..Directory::with([1]) });
+    let mut harness = Harness::new();
     harness.configure(with_history());
     harness.attach(1, 1, 1);
     harness.publish(1, &["a"]);
     purge(&mut harness, Q);
-    wait_and_settle(&mut harness, 0);
+    harness.rewrite_in_old_format();
     assert_eq!(harness.store.index(Q).unwrap().limits(), None);
-    harness.directory.has_old_node = false;
+    harness.fail_over(0, &[]);
     wait_and_settle(&mut harness, 0);
     assert_eq!(harness.store.index(Q).unwrap().limits(), Some(LIMITS));
-}
-
-#[test]
-fn a_history_stays_while_a_node_with_an_older_release_hides_its_limits() {
-    let mut harness = two_histories();
-    harness.directory.has_old_node = true;
-    harness.configure(QueueSettings::default());
-    wait_and_settle(&mut harness, 0);
-    assert_eq!(bodies(&harness, Q), TEXTS);
 }
 
 #[test]

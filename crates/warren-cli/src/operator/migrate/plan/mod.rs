@@ -4,9 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use warren_api::{MigrationStreamOptions, UpgradeStatus};
+use warren_api::MigrationStreamOptions;
 use warren_config::plugins::is_built_in;
-use warren_types::Feature;
 
 use super::conversion::Conversion;
 use super::definitions::{Definition, EVENT_EXCHANGES, document, select};
@@ -125,15 +124,6 @@ impl Plan {
             .is_disjoint(&processes(own_nodes.as_array().map_or(&[], Vec::as_slice)))
         {
             plan.blockers.push("The old broker and this cluster are the same cluster.".to_owned());
-        }
-        // Imported policies and hash exchanges would permanently select other queues than RabbitMQ's.
-        let enabled_format = match api.get_as::<UpgradeStatus>("/api/warren/upgrade") {
-            Err(Failure::NotFound { .. }) => 0,
-            status => status?.enabled_format,
-        };
-        if enabled_format < Feature::RabbitMqRouting.log_format() {
-            plan.blockers
-                .push("This cluster's upgrade is not complete. See `warren upgrade status`.".to_owned());
         }
         if api.get(MIGRATION_PATH).is_ok() {
             plan.blockers.push("A migration is already in progress. See `warren migrate status`.".to_owned());
