@@ -1,7 +1,6 @@
 //! The list of a cluster's problems: their kinds, the rules that detect them, and their texts.
 //!
-//! The rules are pure functions from facts to [`Findings`]. Nodes collect the facts. The rules are in this crate because
-//! `warren doctor` applies them itself to a node of an earlier release.
+//! The rules are pure functions from facts to [`Findings`]. Nodes collect the facts.
 
 mod clients;
 mod cluster;

@@ -10,9 +10,9 @@ use super::table::Table;
 pub(super) fn explain(target: &QueueTarget) -> Result<(), Failure> {
     let api = target.connection.api()?;
     match api.get(&target.extension_path("explain")) {
-        Err(Failure::NotFound { .. }) => {
-            api.get(&target.own_path())?;
-            Err(Failure::Failed("the node runs an older release that cannot explain a queue".to_owned()))
+        Err(failure @ Failure::NotFound { .. }) => {
+            api.reject_missing(&target.own_path())?;
+            Err(failure)
         }
         response => target.connection.print(response?, |explanation| render(&explanation)),
     }

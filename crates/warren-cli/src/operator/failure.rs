@@ -114,7 +114,7 @@ impl Failure {
         } else if matches!(self, Self::NotFound { path, .. } if path.starts_with('/') && object_at(path, "").is_none())
         {
             Some(
-                "check that --node is the URL of Warren's HTTP API, and that the node's release has this command",
+                "check that --node is the URL of Warren's HTTP API, and that the node runs this command's version or at least 0.4.0",
             )
         } else if matches!(self, Self::Unreachable { reason, .. } if reason.contains("not valid for name")) {
             Some("use a host name that is in the node's certificate")

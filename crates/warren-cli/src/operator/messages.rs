@@ -149,8 +149,7 @@ pub(crate) fn move_messages(arguments: &MoveArguments) -> Result<(), Failure> {
         total.refused += batch.refused;
         total.left = batch.left;
         total.delayed_left = batch.delayed_left;
-        // Earlier releases keep returning a position that is beyond the end of the queue.
-        if batch.next.is_none() || (request.positions.is_some() && batch.next == request.from) {
+        if batch.next.is_none() {
             break;
         }
         (request.from, request.until) = (batch.next, Some(batch.until));

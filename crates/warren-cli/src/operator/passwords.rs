@@ -27,7 +27,7 @@ pub(super) fn list_users(connection: &Connection) -> Result<(), Failure> {
     let api = connection.api()?;
     let mut response = api.get("/api/users")?;
     let old: Vec<OldPassword> = match api.get("/api/warren/old-passwords") {
-        // An older release keeps none.
+        // Release 0.4.0 keeps none.
         Err(Failure::NotFound { .. }) => Vec::new(),
         response => decode(response?)?,
     };

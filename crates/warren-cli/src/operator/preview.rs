@@ -58,7 +58,7 @@ fn change(api: &Api, method: WriteMethod, path: &str, body: &Value) -> Result<Pr
             Failure::NotFound { reason, .. } => Failure::NotFound { path: path.to_owned(), reason },
             other => other,
         })?;
-    // Older releases and RabbitMQ send no report, and the change has succeeded in any case.
+    // RabbitMQ sends no report, and the change has succeeded in any case.
     Ok(decode(response).unwrap_or_default())
 }
 

@@ -26,17 +26,9 @@ pub(crate) fn status(connection: &Connection) -> Result<(), Failure> {
         "overview": api.get("/api/overview")?,
         "nodes": api.get("/api/nodes")?,
         "shards": api.get("/api/warren/shards")?,
-        "standby": get_standby(&api)?,
+        "standby": api.get("/api/standby")?,
     });
     connection.print(status, |status: Status| status.format())
-}
-
-/// Returns the status of the replication to a standby, or `None` if the node's release has no standby clusters.
-pub(super) fn get_standby(api: &Api) -> Result<Option<Value>, Failure> {
-    match api.get("/api/standby") {
-        Err(Failure::NotFound { .. }) => Ok(None),
-        response => response.map(Some),
-    }
 }
 
 /// Describes the cluster's role and the lag. Returns `None` if the cluster is neither paired nor held.

@@ -5,10 +5,9 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 use serde_json::json;
 use warren_api::UpgradeStatus;
-use warren_catalogue::UPGRADE_HOLD;
 
+use super::Connection;
 use super::api::{Api, Failure};
-use super::{Connection, print_stdout};
 
 const STATUS_PATH: &str = "/api/warren/upgrade";
 const HOLD_PATH: &str = "/api/warren/upgrade/hold";
@@ -29,25 +28,12 @@ pub(crate) enum Upgrade {
 pub(crate) fn upgrade(command: &Upgrade) -> Result<(), Failure> {
     let (Upgrade::Status(connection) | Upgrade::Hold(connection) | Upgrade::Finalize(connection)) = command;
     let api = connection.api()?;
-    match (api.get(STATUS_PATH), command) {
-        (Err(Failure::NotFound { .. }), _) => return on_older_release(&api, command),
-        (Err(failure), _) => return Err(failure),
-        (Ok(_), Upgrade::Status(_)) => {}
-        (Ok(_), Upgrade::Hold(_)) => api.put(HOLD_PATH, &json!({}))?,
-        (Ok(_), Upgrade::Finalize(_)) => finalize(&api, Duration::from_secs(connection.timeout))?,
+    match command {
+        Upgrade::Status(_) => {}
+        Upgrade::Hold(_) => api.put(HOLD_PATH, &json!({}))?,
+        Upgrade::Finalize(_) => finalize(&api, Duration::from_secs(connection.timeout))?,
     }
     connection.print(api.get(STATUS_PATH)?, |status: UpgradeStatus| describe(&status))
-}
-
-/// A single node must be held before its upgrade. Older releases store the hold as an ordinary parameter.
-fn on_older_release(api: &Api, command: &Upgrade) -> Result<(), Failure> {
-    let Upgrade::Hold(_) = command else {
-        let text = "this node runs a release without `warren upgrade`; select an upgraded node with --node";
-        return Err(Failure::Failed(text.to_owned()));
-    };
-    api.put(&format!("/api/global-parameters/{UPGRADE_HOLD}"), &json!({ "value": "current" }))?;
-    print_stdout("The cluster keeps its current log format until you run `warren upgrade finalize`.\n");
-    Ok(())
 }
 
 fn finalize(api: &Api, timeout: Duration) -> Result<(), Failure> {

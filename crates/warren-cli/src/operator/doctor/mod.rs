@@ -1,7 +1,6 @@
 //! `warren doctor`: prints the list of problems that the nodes compute. It adds only what a node cannot know: why
 //! the request failed, and how the clocks compare with this machine's.
 
-mod earlier_release;
 #[cfg(test)]
 mod tests;
 
@@ -17,8 +16,8 @@ use warren_api::problems::{Audience, Findings, Severity, kinds, report};
 use warren_api::{Problem, StandbyStatus};
 use warren_config::reload::LISTENERS_SUSPENDED;
 
-use super::api::{Api, Failure, decode};
-use super::status::{get_standby, standby_line};
+use super::api::{Api, Failure};
+use super::status::standby_line;
 use super::{Connection, DEFAULT_NODE, DEFAULT_USER, Output, pluralize, print_json, print_stdout};
 use crate::escape::escaped;
 
@@ -31,7 +30,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The arguments of `warren doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArguments {
-    /// Also check the clock and the certificates of a node of an earlier release. Can be repeated.
+    /// Also check the clock of this node against that of this machine. Can be repeated.
     #[arg(long, value_name = "URL")]
     also: Vec<String>,
     #[command(flatten)]
@@ -86,31 +85,27 @@ fn format_report(problems: &[Problem]) -> String {
 fn collect(api: &Api, arguments: &DoctorArguments) -> Result<(Vec<Problem>, StandbyStatus), Failure> {
     let describe = |findings: &Findings| report(findings, Audience { is_monitor: true, can_see: &|_| true });
     let readiness = check_readiness(api)?;
-    let listed = match listed_problems(api) {
+    let mut problems: Vec<Problem> = match api.get_as(PROBLEMS_PATH) {
         // A node that is still starting reports nothing else.
         Err(Failure::Refused { status: 503, .. }) if readiness.iter().next().is_some() => {
             return Ok((describe(&readiness), StandbyStatus::default()));
         }
+        Err(Failure::NotFound { .. }) => {
+            return Err(Failure::Failed(
+                "this command needs a node that runs Warren 0.4.0 or later".to_owned(),
+            ));
+        }
         listed => listed?,
     };
-    let standby: StandbyStatus = get_standby(api)?.map(decode).transpose()?.unwrap_or_default();
+    let standby: StandbyStatus = api.get_as("/api/standby")?;
     let mut findings = Findings::default();
-    if listed.is_none() {
-        findings = readiness;
-        earlier_release::check_cluster(api, &standby, &mut findings)?;
-        earlier_release::check_certificates(api, &mut findings)?;
-    }
     check_clock(api, QUERIED_NODE, &mut findings)?;
     let connection = &arguments.connection;
     for node in &arguments.also {
         let user = connection.user.as_deref().unwrap_or(DEFAULT_USER);
         let api = Api::new(node, user, connection.timeout, connection.ca.as_deref())?;
         check_clock(&api, node, &mut findings)?;
-        if listed.is_none() || listed_problems(&api)?.is_none() {
-            earlier_release::check_certificates(&api, &mut findings)?;
-        }
     }
-    let mut problems = listed.unwrap_or_default();
     if problems.iter().any(|problem| problem.kind == kinds::CLOCK_DIFFERENCE.name) {
         findings.remove(kinds::CLOCK_DIFFERENCE);
     }
@@ -129,14 +124,6 @@ fn check_readiness(api: &Api) -> Result<Findings, Failure> {
         Err(failure) => return Err(failure),
     }
     Ok(findings)
-}
-
-/// Returns the node's list, or `None` if its release has none.
-fn listed_problems(api: &Api) -> Result<Option<Vec<Problem>>, Failure> {
-    match api.get_as(PROBLEMS_PATH) {
-        Err(Failure::NotFound { .. }) => Ok(None),
-        response => response.map(Some),
-    }
 }
 
 /// Compares a response's `Date` header with this machine's clock. A slow response is not mistaken for a difference.

@@ -42,12 +42,7 @@ impl Accounts {
             &with_drops,
             "Queues with a dead letter exchange have dead-lettered them.",
         );
-        push_finding(
-            &mut exceptions,
-            "Queues without counts",
-            &uncounted,
-            "They were deleted here, or a node runs an older release.",
-        );
+        push_finding(&mut exceptions, "Queues without counts", &uncounted, "They were deleted here.");
         Self { table, unbalanced, exceptions }
     }
 }

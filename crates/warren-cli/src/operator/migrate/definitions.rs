@@ -37,11 +37,6 @@ pub(super) struct Definition {
 }
 
 impl Definition {
-    /// Whether a Warren release exported the object without the state that its hash exchanges route by.
-    pub(super) fn lacks_hash_state(&self) -> bool {
-        self.is_from_warren() && !self.origin.contains_key("rabbitmq_definition_format")
-    }
-
     pub(super) fn is_from_warren(&self) -> bool {
         !self.origin.is_empty()
     }

@@ -72,14 +72,6 @@ impl HashRings {
             &assumed,
             "RabbitMQ's HTTP API does not report the order. Provide it with `--hash-rings`, or pass `--accept-key-moves`.",
         );
-        let stateless =
-            definitions.iter().filter(|one| one.kind == "exchanges" && one.lacks_hash_state() && is_new(one));
-        push_finding(
-            &mut findings,
-            "Keys of these hash exchanges may move to other queues, because the old broker does not export their state",
-            &Vec::from_iter(exchanges_of_type(&Vec::from_iter(stateless.cloned()), &HASH_TYPES)),
-            "Upgrade the old broker first, or pass `--accept-key-moves`.",
-        );
         Ok(findings)
     }
 }

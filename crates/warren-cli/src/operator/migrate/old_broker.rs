@@ -8,6 +8,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use warren_api::migrate::RETAINED_IMPORT_CLIENT;
 use warren_config::uri::{AmqpUri, Endpoint};
+use warren_types::log_format::MINIMUM_LOG_FORMAT;
 
 use super::queue::{self, Queue};
 use super::text::{number, text};
@@ -127,6 +128,24 @@ impl OldBroker {
     /// Fetches the JSON document at `path`.
     pub(super) fn get(&self, path: &str) -> Result<Value, Failure> {
         self.api.get(path).map_err(attribute_to_old_broker)
+    }
+
+    /// Refuses a Warren broker that is too old. It would convert AMQP 1.0 messages, and not export the state of its hash
+    /// exchanges.
+    pub(super) fn check_release(&self) -> Result<(), Failure> {
+        if text(&self.get("/api/overview")?, "product_name") != "Warren" {
+            return Ok(());
+        }
+        let enabled = match self.api.get("/api/warren/upgrade") {
+            Err(Failure::NotFound { .. }) => None,
+            status => number(&status.map_err(attribute_to_old_broker)?, "enabled_format"),
+        };
+        if enabled < Some(MINIMUM_LOG_FORMAT.into()) {
+            let text =
+                "the old broker must run Warren 0.4.0 or later, with its upgrade finalized; upgrade it first";
+            return Err(Failure::Failed(text.to_owned()));
+        }
+        Ok(())
     }
 
     /// Fetches the list at `path`, omitting objects in virtual hosts that are not migrated.

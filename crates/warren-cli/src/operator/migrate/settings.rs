@@ -55,8 +55,7 @@ impl Checks {
                     Vec::from_iter(listed.iter().filter(|queue| Role::of(queue) == role)).chunks(batch_size)
                 {
                     request.queues = batch.iter().map(|queue| old_queue(queue, &local, links)).collect();
-                    let check: MigrationCheck =
-                        api.post("/api/warren/migration/check", &request).map_err(needs_upgrade)?;
+                    let check: MigrationCheck = api.post("/api/warren/migration/check", &request)?;
                     checks.extend(batch.iter().map(|queue| QueueName::of(queue, "name")).zip(check.queues));
                 }
             }
@@ -103,15 +102,6 @@ impl Checks {
             .filter(|(_, fingerprint)| !accepted.contains(fingerprint))
             .unzip()
     }
-}
-
-fn needs_upgrade(failure: Failure) -> Failure {
-    if matches!(failure, Failure::NotFound { .. } | Failure::Refused { status: 405, .. }) {
-        return Failure::Failed(
-            "this node runs an older release that cannot compare settings; upgrade it first".to_owned(),
-        );
-    }
-    failure
 }
 
 /// Returns an object field. RabbitMQ writes an empty one as a list.

@@ -122,6 +122,7 @@ pub(super) fn run(api: &Api, options: &Options) -> Result<(), Failure> {
 
 /// Fails if the queues, with the old broker's new policies, would drop or convert messages without the operator's consent.
 pub(super) fn ensure_no_drops(api: &Api, state: &State, options: &Options) -> Result<(), Failure> {
+    state.old.check_release()?;
     let all = select(&state.old.get("/api/definitions")?, state.old.vhost.as_deref()).definitions;
     let (new, known): (Vec<_>, Vec<_>) = all.into_iter().partition(|definition| state.is_new(definition));
     let address = options.streams.resolve(&state.old, &state.stream_options)?.address;
@@ -166,6 +167,7 @@ pub(super) fn import_changes(
         print_queue_list("Linked new queues", &progress.unlinked);
         return Ok(!progress.unlinked.is_empty());
     }
+    state.old.check_release()?;
     let mut all = select(&state.old.get("/api/definitions")?, state.old.vhost.as_deref()).definitions;
     let moves = HashRings::read(options.hash_rings.as_deref())?.order(&mut all, |one| state.is_new(one))?;
     print_warnings(&moves);

@@ -134,7 +134,6 @@ impl Replayer {
 fn without_readable_form(message: &UnshippedMessage) -> UnshippedMessage {
     let mut message = UnshippedMessage { properties: Table::new(), ..message.clone() };
     if message.original.is_some() && message.payload.len() > BATCH_MAX_BYTES {
-        // An older node needs the payload, and refuses this encoding.
         (message.payload, message.payload_encoding) = (String::new(), "omitted".to_owned());
     }
     message

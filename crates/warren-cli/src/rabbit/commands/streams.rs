@@ -53,7 +53,7 @@ fn status(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     }
     let replicas: Vec<Value> = node.api.get_as(&path("queues/quorum", line, "/status"))?;
     let leads = |replica: &Value| text(replica, "/Raft State") == "leader";
-    // The replicas are shown even without the other values, which a node that runs an older release cannot report.
+    // The replicas are shown even without the other values, which need a leader that responds.
     let offsets = match replicas.iter().any(leads) {
         true => node.api.get(&path("stream", line, "/status")).unwrap_or_default(),
         false => Value::Null,

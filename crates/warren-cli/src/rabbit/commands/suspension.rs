@@ -180,7 +180,7 @@ pub(crate) fn reload(node: &Target) -> Result<bool, CommandError> {
     match result.as_str() {
         reload::APPLIED => Ok(false),
         reload::RESTART_NEEDED => Ok(true),
-        "" => Err(failed("it did not respond. If it runs an older release, restart it.")),
+        "" => Err(failed("it did not respond. This command needs a node that runs Warren 0.4.0 or later.")),
         error => Err(failed(error)),
     }
 }

@@ -68,17 +68,7 @@ fn drain(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
 
 fn drain_member(node: &Target, timeout_s: u64) -> Result<Output, CommandError> {
     let path = format!("/api/warren/nodes/{}/maintenance", encode(&node.name));
-    match node.api.change(WriteMethod::Post, &path, &json!({})) {
-        Ok(()) => {}
-        // After a package upgrade, the node runs the previous release until it restarts. A persistent drain
-        // would outlast that restart.
-        Err(Failure::NotFound { .. }) => {
-            let text =
-                "The node runs a release without maintenance mode. It transfers leadership when it stops.";
-            return Ok(Output::Notice(text.to_owned()));
-        }
-        Err(failure) => return Err(failure.into()),
-    }
+    node.api.change(WriteMethod::Post, &path, &json!({}))?;
     let deadline = Instant::now() + Duration::from_secs(timeout_s.min(TRANSFER_TIMEOUT_S));
     if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
         std::thread::sleep(POD_DRAIN_MIN.min(Duration::from_secs(timeout_s)));

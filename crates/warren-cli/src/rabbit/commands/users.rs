@@ -196,9 +196,9 @@ pub(super) fn accepts_password(node: &Target, user: &str, password: &str) -> Res
     };
     Ok(match node.api.post::<AccessExplanation>(explain_access::PATH, &request) {
         Ok(explanation) => explanation.allowed,
-        // Older nodes lack the route, and it is only for administrators. In basic authentication, the user name
+        // The route is only for administrators. In basic authentication, the user name
         // ends at the first colon.
-        Err(Failure::NotFound { .. } | Failure::AccessDenied(_)) => {
+        Err(Failure::AccessDenied(_)) => {
             !user.contains(':') && node.api.authenticates(&format!("{user}:{password}"))?
         }
         Err(failure) => return Err(failure.into()),

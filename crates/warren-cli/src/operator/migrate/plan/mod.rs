@@ -103,6 +103,7 @@ pub(super) fn show(
 impl Plan {
     /// Reads the old broker, and checks the result against this cluster.
     pub(super) fn read(api: &Api, old: &OldBroker, options: &Options) -> Result<Self, Failure> {
+        old.check_release()?;
         let inventory = Inventory {
             overview: old.get("/api/overview")?,
             definitions: old.get("/api/definitions")?,
