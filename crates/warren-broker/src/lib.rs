@@ -43,8 +43,8 @@ pub use limits::alarms::AlarmSet;
 pub use node::is_rebuild_request;
 pub use node::resource_watch::wait_for_disk_space;
 pub use node::{
-    Admission, Checkpoints, IdentityError, Node, SimulatedWorld, StartError, needs_log_format_10, renewal,
-    restore, restore_from_nodes, restore_from_stream,
+    Admission, Checkpoints, IdentityError, Node, SimulatedWorld, StartError, renewal, restore,
+    restore_from_nodes, restore_from_stream,
 };
 pub use operator::topology::Topology;
 pub use operator::{BacklogQueue, LinkedQueue, Put, admin};

@@ -132,7 +132,7 @@ impl Command {
             Operator::Compact(arguments) => operator::compact(&arguments),
             Operator::Migrate(command) => operator::migrate(&command),
             Operator::Check(arguments) => operator::check::check(&arguments),
-            Operator::Backup(arguments) => operator::backup(&arguments, store),
+            Operator::Backup(arguments) => operator::backup(&arguments),
             Operator::Restore(arguments) => operator::restore(&arguments, store),
             Operator::Release(connection) => operator::release(&connection),
             Operator::Standby(command) => operator::standby(&command),

@@ -35,9 +35,7 @@ pub use replica::export::{Export, ExportBase};
 pub use replica::salvage::shard::SalvagedShard;
 pub use replica::salvage::store::StoppedStore;
 pub use replica::segment_store::HeldRange;
-pub use replica::snapshot::{
-    LostMessages, SnapshotMeta, SnapshotReader, SnapshotWriter, needs_log_format_10,
-};
+pub use replica::snapshot::{LostMessages, SnapshotMeta, SnapshotReader, SnapshotWriter};
 pub use replica::streams::{StreamBounds, StreamWatch};
 pub use saved::{SavedAt, SavedBatch, SavedIndex, SavedWriter};
 pub use segments::LocatedChunk;

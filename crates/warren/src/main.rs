@@ -109,7 +109,6 @@ fn main() -> ExitCode {
             from_backup: warren_broker::restore,
             from_stream: warren_broker::restore_from_stream,
             from_nodes: warren_broker::restore_from_nodes,
-            needs_log_format_10: warren_broker::needs_log_format_10,
         }),
         Command::Pipe(command) => command.run(),
         Command::Bench(arguments) => warren_bench::bench(arguments),

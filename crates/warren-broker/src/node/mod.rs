@@ -38,7 +38,7 @@ pub use self::identity::IdentityError;
 use self::opening::Identity;
 use self::peer_service::RemoteSessions;
 use self::renewal::Renewable;
-pub use self::restore::{needs_log_format_10, restore, restore_from_nodes, restore_from_stream};
+pub use self::restore::{restore, restore_from_nodes, restore_from_stream};
 pub use self::store_rebuild::is_rebuild_request;
 use crate::clock;
 use crate::cluster::trust::{self, Trust};

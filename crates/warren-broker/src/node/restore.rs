@@ -84,15 +84,6 @@ pub fn restore_from_nodes(
     survivors::restore(directory, sources, is_held).map_err(|error| error.to_string())
 }
 
-/// Returns whether a shard's backup file has a packed entry, which releases before log format 10 cannot restore.
-///
-/// # Errors
-/// Returns an error message if the file cannot be read.
-pub fn needs_log_format_10(path: &Path) -> Result<bool, String> {
-    let file = File::open(path).map_err(|error| error.to_string())?;
-    warren_store::needs_log_format_10(Parts(BufReader::new(file))).map_err(|error| error.to_string())
-}
-
 fn restore_backup(
     directory: &Path,
     catalogue: &[u8],

@@ -27,8 +27,6 @@ pub struct StoreFunctions {
     pub from_stream: fn(&Path, &mut ShardParts, &[u8], bool) -> Created,
     /// Creates a store from the data directories of stopped nodes.
     pub from_nodes: fn(&Path, &[PathBuf], bool) -> Created,
-    /// Returns whether a shard's backup file has a packed entry.
-    pub needs_log_format_10: fn(&Path) -> Result<bool, String>,
 }
 
 /// The command line of `warren restore`.

@@ -1,11 +1,11 @@
 //! `warren status`.
 
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use warren_api::problems::format_millis;
 use warren_api::{Node, Overview, Shard, StandbyStatus};
 
-use super::api::{Api, Failure};
+use super::api::Failure;
 use super::nodes::nodes_table;
 use super::table::{Table, or_dash};
 use super::{Connection, pluralize};

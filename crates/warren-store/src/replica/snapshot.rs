@@ -33,7 +33,6 @@ use crate::shard::{LiveSet, ShardState};
 use crate::{Failure, StoreError, simulated};
 
 pub(super) use self::chunks::StopReason;
-pub use self::chunks::needs_log_format_10;
 pub use self::install::SnapshotWriter;
 pub use self::salvaged::LostMessages;
 

@@ -16,9 +16,9 @@ use crate::operator::api::Failure;
 
 pub(crate) const MANIFEST: &str = "backup.json";
 const CATALOGUE: &str = "catalogue";
-/// A backup has the lowest format that describes its content. Every release reads all earlier formats.
+/// The format of the oldest backups. Every release reads all earlier formats.
 const FIRST_FORMAT: u32 = 1;
-/// The format of a backup in which a shard has a packed entry.
+/// The format of new backups, whose shards may have packed entries.
 const PACKED_FORMAT: u32 = 2;
 
 /// A backup whose files match the manifest.
@@ -127,12 +127,8 @@ pub(crate) fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Writes the shards, the catalogue and the manifest. Returns the size of the data in bytes.
-pub(super) fn write(
-    download: &Download<'_>,
-    directory: &Path,
-    needs_log_format_10: fn(&Path) -> Result<bool, String>,
-) -> Result<u64, Failure> {
-    let (mut files, mut is_packed) = (Vec::new(), false);
+pub(super) fn write(download: &Download<'_>, directory: &Path) -> Result<u64, Failure> {
+    let mut files = Vec::new();
     for shard in &download.backup.shards {
         let name = format!("shard-{shard}");
         let file_path = directory.join(&name);
@@ -142,8 +138,6 @@ pub(super) fn write(
             file.add(&length).and_then(|()| file.add(part)).map_err(io_error(&file_path))
         })?;
         files.push(file.finish(&name, Some(*shard)).map_err(io_error(&file_path))?);
-        is_packed = is_packed
-            || needs_log_format_10(&file_path).map_err(io::Error::other).map_err(io_error(&file_path))?;
     }
     let file_path = directory.join(CATALOGUE);
     let mut file = BackupFile::create(&file_path).map_err(io_error(&file_path))?;
@@ -151,7 +145,7 @@ pub(super) fn write(
     files.push(file.finish(CATALOGUE, None).map_err(io_error(&file_path))?);
     let bytes = files.iter().map(|file| file.bytes).sum();
     let manifest = Manifest {
-        format: if is_packed { PACKED_FORMAT } else { FIRST_FORMAT },
+        format: PACKED_FORMAT,
         warren: env!("CARGO_PKG_VERSION").to_owned(),
         cluster_name: download.backup.cluster_name.clone(),
         taken_unix_s: download.taken_unix_s,

@@ -19,7 +19,7 @@ use self::download::{Download, Outcome};
 use self::rotation::Rotation;
 pub(super) use self::stream_io::{is_stream, open_stream};
 use super::api::Failure;
-use super::{Connection, StoreFunctions, print_stdout};
+use super::{Connection, print_stdout};
 use crate::escape::escaped;
 
 /// The command line of `warren backup`.
@@ -41,7 +41,7 @@ pub(crate) struct BackupArguments {
 }
 
 /// Runs `warren backup`. The output of a failed one is incomplete, so it cannot be restored by mistake.
-pub(crate) fn backup(arguments: &BackupArguments, store: StoreFunctions) -> Result<(), Failure> {
+pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     let BackupArguments { directory: path, connection, .. } = arguments;
     if arguments.verify {
         return verify(path);
@@ -62,8 +62,7 @@ pub(crate) fn backup(arguments: &BackupArguments, store: StoreFunctions) -> Resu
             let api = connection.api()?;
             directory::prepare(path)?;
             let write = |download: &Download<'_>| {
-                directory::write(download, path, store.needs_log_format_10)
-                    .inspect_err(|_| directory::clear(path))
+                directory::write(download, path).inspect_err(|_| directory::clear(path))
             };
             let (cluster, bytes) = Download::run(&api, Outcome::Stored, write)?;
             report(&cluster, path, bytes);
@@ -73,7 +72,7 @@ pub(crate) fn backup(arguments: &BackupArguments, store: StoreFunctions) -> Resu
             let api = connection.api()?;
             let rotation = Rotation::lock(path)?;
             let (cluster, (added, bytes)) = Download::run(&api, Outcome::Stored, |download| {
-                rotation.add(|path| directory::write(download, path, store.needs_log_format_10))
+                rotation.add(|path| directory::write(download, path))
             })?;
             report(&cluster, &added.path, bytes);
             rotation.prune(&added, keep, |deleted| print_stdout(&format!("Deleted {}.\n", deleted.display())))

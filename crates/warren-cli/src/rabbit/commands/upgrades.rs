@@ -9,7 +9,7 @@ use super::cluster::nodes;
 use super::queues::leaders;
 use super::suspension::{self, Suspension};
 use crate::operator::api::{WriteMethod, encode};
-use crate::operator::{Failure, NodeOperation, pluralize};
+use crate::operator::{NodeOperation, pluralize};
 use crate::rabbit::command::{Action, Command, Tool};
 use crate::rabbit::command_line::CommandLine;
 use crate::rabbit::error::CommandError;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::StoreError;
 use crate::db::checksum;
@@ -120,29 +120,6 @@ impl ChunkWriter {
         self.ready.push_back(chunk.freeze());
         Ok(())
     }
-}
-
-/// Returns whether a snapshot has a packed entry or a history, which releases before log format 10 cannot install. It does not
-/// validate the chunks.
-///
-/// # Errors
-/// Returns the first error among the chunks that it reads.
-pub fn needs_log_format_10<E>(chunks: impl Iterator<Item = Result<Bytes, E>>) -> Result<bool, E> {
-    let (mut buffer, mut unread) = (BytesMut::new(), 0);
-    for chunk in chunks {
-        buffer.extend_from_slice(chunk?.get(CHUNK_HEADER_BYTES..).unwrap_or_default());
-        loop {
-            let skipped = buffer.len().min(unread);
-            buffer.advance(skipped);
-            unread -= skipped;
-            match buffer.split_first_chunk::<4>() {
-                Some((_, [PACKED | PAGE, ..])) => return Ok(true),
-                Some((length, [_, ..])) => unread = (u32::from_le_bytes(*length) as usize).saturating_add(4),
-                Some((_, [])) | None => break,
-            }
-        }
-    }
-    Ok(false)
 }
 
 pub(super) fn chunk_checksum(number: u32, payload: &[u8]) -> u32 {

@@ -11,7 +11,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use warren_store::{SalvagedShard, StoppedStore, needs_log_format_10};
+use warren_store::{SalvagedShard, StoppedStore};
 use warren_types::{Position, QueueId};
 
 use self::node::{FILE_BYTES, Node, SHARDS, check, install, open};
@@ -159,20 +159,6 @@ fn older_releases_can_open_the_store_until_body_files_are_enabled() {
     let upgraded = fill(held);
     assert!(upgraded.stored() > 0 && !upgraded.files().is_empty());
     upgraded.check();
-}
-
-#[test]
-fn packed_entries_are_found_wherever_the_chunks_of_a_snapshot_end() {
-    let mut node = Node::new();
-    node.store.enable_body_files(false);
-    node.publish(SHARDS[0], &[(&[Q1], 1_500_000)]);
-    node.checkpoint(0);
-    node.publish(SHARDS[0], &[(&[Q1], 10)]);
-    for is_enabled in [false, true] {
-        node.store.enable_body_files(is_enabled);
-        let chunks = node.replica(SHARDS[0]).snapshot().unwrap();
-        assert_eq!(needs_log_format_10(chunks), Ok(is_enabled));
-    }
 }
 
 #[test]
