@@ -5,11 +5,12 @@
 //! right after the sequence that was read. So may a publisher that resends messages, but those are in the stream.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::Hasher as _;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use siphasher::sip::SipHasher13;
 use warren_types::chunk::{Chunk, Entry};
 use warren_types::stream::StreamOffset;
 use warren_types::{AmqpError, QueueSpec, UnixMillis};
@@ -145,18 +146,41 @@ async fn hash_entries(
     }
 }
 
-/// Returns a hash of a chunk's first id and entry, which is never 0.
+/// Returns a hash of a chunk's first id and entry, which is never 0. Streams store it, so the algorithm and the layout
+/// of its input must never change.
 pub(super) fn fingerprint(chunk: &Chunk<'_>) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    (chunk.id_range().map(|(first, _)| first), chunk.iter().next().map(hash)).hash(&mut hasher);
+    let mut hasher = SipHasher13::new();
+    for part in [chunk.id_range().map(|(first, _)| first), chunk.iter().next().map(hash)] {
+        hasher.write(&u64::from(part.is_some()).to_le_bytes());
+        if let Some(value) = part {
+            hasher.write(&value.to_le_bytes());
+        }
+    }
     hasher.finish().max(1)
 }
 
 fn hash(entry: Entry<'_>) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    match entry {
-        Entry::Single(message) => message.hash(&mut hasher),
-        Entry::Batch(batch) => batch.data.hash(&mut hasher),
-    }
+    let data = match entry {
+        Entry::Single(message) => message,
+        Entry::Batch(batch) => batch.data,
+    };
+    let mut hasher = SipHasher13::new();
+    hasher.write(&(data.len() as u64).to_le_bytes());
+    hasher.write(data);
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_types::chunk::ChunkBuilder;
+
+    use super::*;
+
+    #[test]
+    fn a_fingerprint_is_the_one_that_release_0_4_has_stored() {
+        let mut builder = ChunkBuilder::new(b"producer");
+        builder.push(7, None, Entry::Single(b"order 1"));
+        let body = builder.finish().unwrap();
+        assert_eq!(fingerprint(&Chunk::parse(&body).unwrap()), 0x5772_4b17_bf33_af2d);
+    }
 }
