@@ -63,8 +63,7 @@ impl Journals {
 
 #[allow(clippy::missing_errors_doc, reason = "described at the type")]
 impl Journals {
-    /// The user name for a message that was authorized while its client was connected. An older node
-    /// finds no such user, and refuses the message.
+    /// The user name for a message that was authorized while its client was connected.
     pub const AUTHORIZED_USER: &str = "";
 
     /// Creates a handle for a virtual host, which does not have to exist.

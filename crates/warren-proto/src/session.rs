@@ -53,7 +53,7 @@ pub enum HomeFrame {
         ranges: Vec<PositionRange>,
         /// True for reject or nack without requeue.
         rejected: bool,
-        /// Whether the rejection counts as a failed delivery. Older releases never set this flag.
+        /// Whether the rejection counts as a failed delivery.
         failed: bool,
         /// Whether the leader may defer recording the settlement because no client is waiting for it. Older
         /// releases never set this flag.
@@ -248,7 +248,7 @@ pub enum SessionRequest {
         after_deaths: bool,
     },
     /// Like `Info`, for `queue.declare`. The counts include the publishes that the leader has accepted, so the response
-    /// need not wait for their commit. An older release handles it as `Info`.
+    /// need not wait for their commit.
     Declare {
         /// The queue.
         queue: QueueId,
@@ -366,7 +366,7 @@ pub enum LeaderFrame {
         outcome: SubscribeOutcome,
         /// The next offset that a stream consumer receives, if it is known.
         next_offset: Option<u64>,
-        /// The consumer's place in its queue's order of subscription. Release 0.2.0 sends 0.
+        /// The consumer's place in its queue's order of subscription.
         order: u64,
         /// As in [`Self::Deliver`]. The frame is repeated when the consumer becomes the single active one.
         active_since: u64,
@@ -473,7 +473,7 @@ pub struct Counts {
     pub detail: Detail,
 }
 
-/// Statistics of a queue that appear only in listings. All are 0 if the leader runs an older release.
+/// Statistics of a queue that appear only in listings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Detail {
     /// Ready messages in the leader's memory.

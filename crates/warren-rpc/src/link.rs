@@ -282,8 +282,7 @@ async fn maintain(shared: &Arc<Shared>, link: &Link, mut established: PeerConnec
     }
 }
 
-/// Keeps a stream for shared bodies open. The peer refuses it while this node is not a member yet, or if it runs an
-/// older release.
+/// Keeps a stream for shared bodies open. The peer refuses it while this node is not a member yet.
 async fn send_bodies(shared: Arc<Shared>, node: NodeId) {
     let mut backoff = BACKOFF_MIN;
     loop {

@@ -21,7 +21,7 @@ pub enum Condition {
     /// The node is partitioned from its cluster.
     Partitioned = 1 << 6,
     /// The node's alarms block only the publishers that depend on this node. Without this flag they block all
-    /// publishers in the cluster, either by the operator's choice or because the node runs an older release.
+    /// publishers in the cluster, by the operator's choice.
     LocalAlarms = 1 << 7,
     /// The node's disk was reverted to an earlier state, and its replicas have not caught up yet.
     Reverted = 1 << 8,

@@ -223,7 +223,7 @@ pub struct GroupInfo {
 /// The result of a [`GroupQuery`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupList {
-    /// The `x-group-by` in effect, which a held group keeps from changing. Empty if the leader runs an older release.
+    /// The `x-group-by` in effect, which a held group keeps from changing.
     pub group_by: String,
     /// The first matching groups.
     pub groups: Vec<GroupInfo>,

@@ -182,7 +182,7 @@ pub trait LinkAdmin: Send + Sync {
     /// Waits until no node runs an outdated definition of a shovel that was just changed or deleted. As in RabbitMQ, the
     /// old shovel then takes no message that is published after the response. Does nothing for other components.
     ///
-    /// The wait is limited, and does not cover nodes that are unreachable or run an older release.
+    /// The wait is limited, and does not cover nodes that are unreachable.
     async fn wait_for_old_shovel(&self, admin: &dyn Admin, component: &str, vhost: &str, name: &str);
 
     /// Restarts a shovel on whichever node runs it. Returns false if it does not exist.

@@ -98,8 +98,7 @@ impl HealthIssue {
 
 /// Tracks whether a node that is low on disk accepts log entries that other nodes can store. The node can
 /// free consumed messages without receiving those entries. While it has some space left, it still accepts
-/// entries periodically, both to catch up and because a leader running release 0.1.0 cannot report which
-/// messages were consumed.
+/// entries periodically to catch up.
 #[derive(Clone, Copy, Debug, Default)]
 enum CatchUpState {
     #[default]

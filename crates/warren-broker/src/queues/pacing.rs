@@ -13,7 +13,7 @@ use warren_types::QueueId;
 
 use crate::mailbox::Mailbox;
 
-/// The pause that stands for blocked publishers. An older release pauses them for this long instead.
+/// The pause that stands for blocked publishers.
 const BLOCKED_PAUSE_MS: u32 = 1000;
 /// The least pause while the disk lags behind a queue.
 const SLOWED_PAUSE_MS: u32 = 8;

@@ -30,7 +30,7 @@ impl HoldTimer {
         has_hold || now < self.held_at + ANNOUNCE_TIME
     }
 
-    /// Returns whether to lift the hold now. A lift is repeated, because nodes that ran an older release ignored it.
+    /// Returns whether to lift the hold now. A lift is repeated, in case a later change has undone it.
     pub(super) fn start_lift(&mut self, has_hold: bool, now: Instant) -> bool {
         let is_due = has_hold && self.next_lift <= now;
         if is_due {

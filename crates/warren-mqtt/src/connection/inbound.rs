@@ -10,17 +10,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use warren_message::Properties;
-use warren_types::{AMQPValue, Message, UnixMillis};
+use warren_types::{Message, UnixMillis};
 
 use super::log_writer::Waiter;
 use super::publish_ids::Slots;
 use super::{Action, Connection, Failure, Outcome, Settings};
 use crate::alias::IncomingAliases;
-use crate::convert::{DEDUPLICATION_KEY, has_retain_flag};
+use crate::convert::has_retain_flag;
 use crate::encode::AckKind;
 use crate::packet::{Publish, Qos, Version};
-use crate::stored::copy_with_header;
 use crate::stored::retained::Stamp;
 use crate::{Outbound, Reason, Received, Sender};
 
@@ -185,13 +183,12 @@ impl Connection {
         self.inbound.handshakes.insert(id, Handshake::Storing { is_released: false });
         let retries = self.client.version != Version::V5;
         let uses_log = qos == Qos::ExactlyOnce && self.session.is_persistent();
-        let needs_key = uses_log || qos == Qos::ExactlyOnce && retries;
-        let message = if needs_key { self.with_deduplication_key(message) } else { message };
         if uses_log {
             self.actions.push_back(Action::Authorize(message.clone()));
             self.inbound.authorizing = Some(Box::new((id, message)));
         } else {
-            let message = if needs_key { self.with_publish_id(id, &message) } else { message };
+            let needs_id = qos == Qos::ExactlyOnce && retries;
+            let message = if needs_id { self.with_publish_id(id, &message) } else { message };
             let ack = if qos == Qos::ExactlyOnce { AckKind::PubRec } else { AckKind::PubAck };
             let number = self.inbound.track_unconfirmed(UnconfirmedPublish {
                 id,
@@ -213,16 +210,6 @@ impl Connection {
         let message = self.inbound.sender.message(outbound, self.now.wall);
         let text = "a topic must have 1 to 255 bytes and no wildcards";
         message.map_err(|reason| Failure::new(reason, text))
-    }
-
-    /// Adds a deduplication key, unless the client has set one. Queue leaders that run an older release
-    /// ignore the publish ID and rely on this key.
-    fn with_deduplication_key(&mut self, message: Message) -> Message {
-        if Properties::new(&message.properties).header(DEDUPLICATION_KEY).is_some() {
-            return message;
-        }
-        let key = format!("{:x}-{:x}", self.token, self.inbound.next_number());
-        copy_with_header(&message, DEDUPLICATION_KEY, Some(&AMQPValue::LongString(key.as_str().into())))
     }
 
     fn submit(&mut self, number: u64, mut message: Message, retain: bool) {

@@ -265,8 +265,7 @@ fn declaration(name: String, is_quorum: bool, expires_ms: Option<u64>) -> QueueD
     }
 }
 
-/// Enables deduplication for leaders of release 0.1.0, which do not know publish IDs. Existing queues have these
-/// arguments, and a redeclaration must repeat them.
+/// Adds the deduplication arguments that stored queues have, because a redeclaration must repeat them.
 fn deduplicate(declare: &mut QueueDeclare) {
     declare.arguments.insert("x-message-deduplication".into(), AMQPValue::Boolean(true));
     declare.arguments.insert("x-deduplication-scope".into(), AMQPValue::LongString("window".into()));

@@ -97,7 +97,7 @@ fn overrides(first: Option<Author>, second: Option<Author>) -> bool {
 
 /// Returns the copy of a retained message to enqueue for a subscription with the given filter.
 pub(crate) fn replayed(message: &Message, filter: &str) -> Message {
-    // Remove the deduplication key, or an older leader would drop the message as a duplicate of the live one.
+    // Remove the deduplication key, or the queue would drop the message as a duplicate of the live one.
     let message = copy_with_header(
         &copy_with_header(message, DEDUPLICATION_KEY, None),
         FILTER,

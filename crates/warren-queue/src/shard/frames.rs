@@ -53,7 +53,7 @@ impl HostLeader {
                 }
             }
             HomeFrame::Subscribe(mut subscribe) => {
-                // Release 0.2.0 does not mark its consumers as new.
+                // Only a consumer that reattaches keeps its place.
                 subscribe.order = None;
                 // Existing consumers get the ready messages first, even if the new one subscribes
                 // in the same batch. Nor does it count as having waited for the messages that precede it.

@@ -56,7 +56,7 @@ pub(crate) fn publish_now(shared: &Shared) {
     let mut claims: Vec<Claim> =
         shared.groups.all().iter().filter_map(|group| claim(shared, group)).collect();
     shared.leader_claims.take(shared.options.node, &claims);
-    // Older releases ignore the conditions that make a node unfit, but never transfer leadership to a stopping node.
+    // No node transfers leadership to a stopping node, so one that is unfit reports the same.
     let is_unfit = !node_health::can_serve(*shared.conditions.borrow());
     if shared.maintenance.load(Ordering::Acquire) {
         claims.extend([STOPPING, MAINTENANCE]);

@@ -2,7 +2,7 @@
 //! exchanges the nodes' loads, and transfers leadership. `warren-queue` decides when and where to move.
 //!
 //! The catalogue's preferred leader does not change. Instead, the leader *holds* the shard, which keeps its controller
-//! from returning it. An older release would return it, but it does not report its load and so is never chosen.
+//! from returning it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -12,7 +12,6 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use warren_rpc::{CallError, RpcError};
 use warren_types::{NodeId, Term};
 
 use crate::group::Group;
@@ -84,11 +83,8 @@ impl TermProbe {
         let mut agreed = BTreeSet::from([self.node.0]);
         while !is_majority(&sets, &agreed) {
             let Some((node, response)) = responses.next().await else { return false };
-            let agrees = match response {
-                Ok(term) => decode_number(&term).is_some_and(|term| term <= self.term.0),
-                // Release 0.3.0 has no probe, so only the leader's lease applies during an upgrade.
-                Err(error) => matches!(error, RpcError::Remote { error: CallError::NotUnderstood(_), .. }),
-            };
+            let agrees =
+                response.is_ok_and(|term| decode_number(&term).is_some_and(|term| term <= self.term.0));
             agreed.extend(agrees.then_some(node));
         }
         *self.spare.lock() = &others - &agreed;

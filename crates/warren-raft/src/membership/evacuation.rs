@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use warren_rpc::{CallError, RpcError};
 use warren_types::{GroupId, NodeId};
 
 use crate::context::Shared;
@@ -30,11 +29,8 @@ pub(super) async fn blocker(shared: &Shared, node: NodeId, is_alive: bool) -> Op
 
 /// Returns whether the node has finished.
 async fn request(shared: &Shared, node: NodeId) -> bool {
-    match shared.peers.call(node, GroupId::METADATA, kind::EVACUATE, Bytes::new(), REQUEST_TIMEOUT).await {
-        Ok(is_done) => *is_done == [1],
-        // Release 0.3.0 has no such step.
-        Err(error) => matches!(error, RpcError::Remote { error: CallError::NotUnderstood(_), .. }),
-    }
+    let response = shared.peers.call(node, GroupId::METADATA, kind::EVACUATE, Bytes::new(), REQUEST_TIMEOUT);
+    response.await.is_ok_and(|is_done| *is_done == [1])
 }
 
 pub(crate) fn handle(shared: &Shared) -> Bytes {

@@ -8,7 +8,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 use warren_catalogue::Pattern;
 use warren_proto::catalogue::{Applied, Command, Outcome};
-use warren_rpc::{CallError, Peers, RpcError};
+use warren_rpc::{CallError, Peers};
 use warren_types::{AmqpError, GroupId, LogIndex, NodeId, ReplyCode, Term};
 
 use crate::ProposeError;
@@ -228,10 +228,6 @@ async fn call_remote(
     };
     let response = match shared.peers.call(leader, GroupId::METADATA, kind, payload, remaining).await {
         Ok(response) => response,
-        // Release 0.3.0 keeps no record of leases. Assuming one would delay every binding while a node is down.
-        Err(RpcError::Remote { error: CallError::NotUnderstood(_), .. }) if kind == kind::REMAINING_LEASE => {
-            encode_number(0)
-        }
         Err(error) => {
             tracing::debug!(node = %shared.peers.name_of(leader), %error, "request to the metadata leader failed; retrying");
             return Attempt::Retry;

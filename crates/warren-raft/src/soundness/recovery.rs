@@ -14,7 +14,6 @@ use futures_util::future::join_all;
 use openraft::RaftLogReader;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
-use warren_rpc::{CallError, RpcError};
 use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::{GroupId, NodeId};
 
@@ -109,13 +108,9 @@ async fn find_floors(shared: &Shared, floors: &mut BTreeMap<GroupId, Floor>) {
     let Some(own) = report(shared).await else { return };
     let mut reports = BTreeMap::from([(shared.options.node, own)]);
     for (node, response) in join_all(requests).await {
-        match response.map(NodeReport::decode) {
-            Ok(Ok(report)) => drop(reports.insert(node, report)),
-            // An older release counts as a node that is down.
-            Err(RpcError::Remote { error: CallError::NotUnderstood(_), .. }) => {}
-            // This peer may know of a membership that the others have missed.
-            Ok(Err(_)) | Err(_) => return,
-        }
+        // A peer that has not responded may know of a membership that the others have missed.
+        let Ok(Ok(report)) = response.map(NodeReport::decode) else { return };
+        reports.insert(node, report);
     }
     // The outdated catalogue lacks the nodes that joined after the snapshot. They are asked in the next round.
     for (node, address) in reports.values().flat_map(NodeReport::voter_addresses) {

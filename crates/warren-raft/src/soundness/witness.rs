@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use warren_rpc::{CallError, RpcError};
 use warren_store::Store;
 use warren_types::{Condition, GroupId, NodeId};
 
@@ -133,12 +132,8 @@ async fn exchange(shared: &Shared, node: NodeId, history: &Incarnations) -> bool
     let mut request = Vec::new();
     history.put(&mut request);
     let response = shared.peers.call(node, GroupId::METADATA, kind::WITNESS, request.into(), REQUEST_TIMEOUT);
-    let witnessed = match response.await {
-        Ok(response) => Mark::read(&mut Reader::new(response, "witnessed mark")).unwrap_or_default(),
-        // An older release keeps no marks.
-        Err(RpcError::Remote { error: CallError::NotUnderstood(_), .. }) => Mark::default(),
-        Err(_) => return false,
-    };
+    let Ok(response) = response.await else { return false };
+    let witnessed = Mark::read(&mut Reader::new(response, "witnessed mark")).unwrap_or_default();
     if current_history(shared).covers(witnessed) {
         shared
             .soundness

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use warren_rpc::{CallError, Peers, RpcError};
+use warren_rpc::{Peers, RpcError};
 use warren_store::shard::LiveSet;
 use warren_types::{GroupId, NodeId};
 
@@ -12,7 +12,7 @@ use crate::kind;
 /// The follower may have to verify all files of a corrupt store. It continues with that after a timeout.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Returns the ranges of entries that a follower holds, or `None` if it runs an older release.
+/// Returns the ranges of entries that a follower holds.
 ///
 /// # Errors
 /// Fails if the follower does not respond.
@@ -21,12 +21,9 @@ pub(crate) async fn ask(
     target: NodeId,
     group: GroupId,
     live: &LiveSet,
-) -> Result<Option<Vec<(u64, u64)>>, RpcError> {
+) -> Result<Vec<(u64, u64)>, RpcError> {
     let response =
-        match peers.call(target, group, kind::HELD_ENTRIES, live_set_codec::encode(live), TIMEOUT).await {
-            Err(RpcError::Remote { error: CallError::NotUnderstood(_), .. }) => return Ok(None),
-            response => response?,
-        };
+        peers.call(target, group, kind::HELD_ENTRIES, live_set_codec::encode(live), TIMEOUT).await?;
     let decode = |numbers: &[[u8; 8]; 2]| numbers.map(u64::from_le_bytes).into();
-    Ok(Some(response.as_chunks().0.as_chunks().0.iter().map(decode).collect()))
+    Ok(response.as_chunks().0.as_chunks().0.iter().map(decode).collect())
 }

@@ -12,7 +12,7 @@ use crate::kind;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns what a follower holds. One that runs an older release counts as holding nothing.
+/// Returns what a follower holds.
 ///
 /// # Errors
 /// Fails if the follower does not respond. It may be just starting, and would then receive all of its streams again.
@@ -21,10 +21,7 @@ pub(crate) async fn ask(
     target: NodeId,
     group: GroupId,
 ) -> Result<BTreeMap<QueueId, HeldRange>, RpcError> {
-    let response = match peers.call(target, group, kind::HELD_RANGES, Bytes::new(), TIMEOUT).await {
-        Err(RpcError::Remote { error: CallError::NotUnderstood(_), .. }) => Bytes::new(),
-        response => response?,
-    };
+    let response = peers.call(target, group, kind::HELD_RANGES, Bytes::new(), TIMEOUT).await?;
     let decode = |numbers: &[[u8; 8]; 4]| {
         let [queue, opened_at, first, end] = numbers.map(u64::from_le_bytes);
         (QueueId(queue), HeldRange { opened_at, first: Position(first), end: Position(end) })

@@ -33,8 +33,7 @@ async fn settle(shared: &Shared, group: Arc<Group>) {
     let decoded = response.map_err(|error| error.to_string());
     let live = match decoded.and_then(|bytes| decode(bytes).map_err(|error| error.to_string())) {
         Ok(live) => live,
-        // A leader that runs release 0.1.0 does not support this request. The node's periodic retries cover
-        // that case.
+        // The node's periodic retries cover this case.
         Err(error) => return tracing::debug!(group = %group.id, error, "failed to fetch the live set"),
     };
     let replica = machine.replica().clone();

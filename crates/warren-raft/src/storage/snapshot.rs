@@ -121,12 +121,8 @@ async fn omit_what_is_held(
     reader: Box<SnapshotReader>,
 ) -> Result<Box<SnapshotReader>, StreamingError<Types>> {
     let (live, mut reader) = blocking(move || (reader.live_set(), reader)).await.map_err(network_error)?;
-    if let Some(held) = held_entries_request::ask(peers, target, group, &live.unwrap_or_default())
-        .await
-        .map_err(transport_error)?
-    {
-        reader.omit_entries(&held);
-    }
+    let held = held_entries_request::ask(peers, target, group, &live.unwrap_or_default()).await;
+    reader.omit_entries(&held.map_err(transport_error)?);
     reader.omit(held_ranges::ask(peers, target, group).await.map_err(transport_error)?);
     Ok(reader)
 }

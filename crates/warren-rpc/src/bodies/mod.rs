@@ -121,7 +121,6 @@ impl SharedBodies {
             let frame = this.next_frame(peer, stream).await;
             Some((frame.encode(), this))
         });
-        // An older release refuses the stream.
         let Ok(mut responses) = open(stream, Box::pin(frames)).await else { return };
         self.sent.lock().open(peer, stream);
         let _open = OpenStream { bodies: &self, peer, stream };

@@ -37,7 +37,7 @@ const INTERVAL: &str = "x-mqtt-interval";
 const NEVER: u64 = i64::MAX.cast_unsigned();
 const TICK: Duration = Duration::from_millis(250);
 /// The extra delay before nodes other than the queue's leader act on a timer. They are a fallback in case the
-/// leader runs an older release.
+/// leader fails to act.
 const FOLLOWER_DELAY_MS: u64 = 15_000;
 /// How long a node must be unreachable before its clients count as lost.
 const LOST_AFTER_MS: u64 = 15_000;
