@@ -126,7 +126,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         prog="upgrade", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
-    parser.add_argument("name", help="of the build, as its commit begins")
+    parser.add_argument("name", help="the version and the commit of the build, such as 0.4.0-b2b2a89")
     kinds = {"stored": keep_stored, "backlog": keep_backlog, "paired": keep_paired, "surface": keep_surface}
     parser.add_argument("--only", choices=kinds)
     given = parser.parse_args()

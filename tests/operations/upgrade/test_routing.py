@@ -1,7 +1,6 @@
 """Policies and hash exchanges of an earlier release keep selecting the same queues."""
 
 import json
-import tarfile
 
 import pytest
 from kit import problems, standby
@@ -10,7 +9,7 @@ from kit.http import http
 from kit.releases import small_cluster
 from kit.wait import eventually
 
-from . import FOLDER, single, stored_routing
+from . import single, stored_routing, unpack
 from .stored import connect
 from .stored_routing import POLICIES, VHOST, recorded, routes
 from .test_mixed_groups import switch
@@ -21,9 +20,7 @@ LEGACY = {"version", "retry", "timeout", "cap", "mirror"}
 @pytest.fixture
 def node(binary, tmp_path):
     cluster = single(binary, tmp_path)
-    with tarfile.open(FOLDER / "b1f7691" / "stored.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
-    (tmp_path / "b1f7691").rename(cluster.nodes[0].data_path)
+    unpack("0.2.0-b1f7691", "stored", tmp_path).rename(cluster.nodes[0].data_path)
     with cluster:
         yield cluster.nodes[0]
 

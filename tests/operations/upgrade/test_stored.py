@@ -3,7 +3,6 @@ directory."""
 
 import lzma
 import subprocess
-import tarfile
 import time
 
 import pytest
@@ -29,24 +28,25 @@ from . import (
     stored_streams,
     stored_takeover,
     stored_timers,
+    unpack,
 )
 
 # Each release: what its directory holds, and how many things of each kind.
 FORMATS = {
-    "f95ed8e": {stored: 37},
-    "13f58c4": {stored: 37, stored_links: 10, stored_protocols: 11},
-    "9bc9bb5": {stored: 37, stored_links: 10, stored_protocols: 11},
-    "b1f7691": {
+    "0.1.0-f95ed8e": {stored: 37},
+    "0.1.0-13f58c4": {stored: 37, stored_links: 10, stored_protocols: 11},
+    "0.1.0-9bc9bb5": {stored: 37, stored_links: 10, stored_protocols: 11},
+    "0.2.0-b1f7691": {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
         stored_shards: 3, stored_routing: 11,
     },
-    "c20c0a6": {
+    "0.3.0-c20c0a6": {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
         stored_shards: 3, stored_takeover: 10, stored_history: 12,
     },
-    "b2b2a89": {
+    "0.4.0-b2b2a89": {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
         stored_shards: 3, stored_takeover: 10, stored_history: 12, stored_alterations: 7,
@@ -74,12 +74,11 @@ def opened(binary, unstarted, tmp_path):
     node = unstarted.nodes[0]
 
     def start(build, kept="stored", is_restored=False):
-        with tarfile.open(FOLDER / build / f"{kept}.tar.xz") as archive:
-            archive.extractall(tmp_path, filter="data")
+        source = unpack(build, kept, tmp_path)
         if kept == "backup" or is_restored:
-            subprocess.run([binary, "restore", tmp_path / build, "--data-dir", node.data_path], check=True)
+            subprocess.run([binary, "restore", source, "--data-dir", node.data_path], check=True)
         else:
-            (tmp_path / build).rename(node.data_path)
+            source.rename(node.data_path)
         unstarted.start()
         return node
 
@@ -129,7 +128,7 @@ def test_a_piped_backup_of_the_build_is_restored(binary, unstarted, build):
     assert_restored(node, build)
 
 
-@pytest.mark.parametrize("build", ["13f58c4", "b1f7691"])
+@pytest.mark.parametrize("build", ["0.1.0-13f58c4", "0.2.0-b1f7691"])
 def test_a_data_directory_of_the_build_is_restored(opened, build):
     assert_restored(opened(build, is_restored=True), build)
 
@@ -204,7 +203,7 @@ DAMAGE = {
 
 def test_something_that_is_missing_is_found(opened, monkeypatch):
     monkeypatch.setattr(stored, "PATIENCE_S", 0.2)
-    node, parts = opened("b1f7691"), FORMATS["b1f7691"]
+    node, parts = opened("0.2.0-b1f7691"), FORMATS["0.2.0-b1f7691"]
     for path in DAMAGE:
         assert http(node, "DELETE", path)[0] == 204, path
     wrong = {name for part in parts for name, right, _ in part.inspect(node) if not right}
