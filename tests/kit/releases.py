@@ -15,6 +15,12 @@ def release_binary(commit):
     return cache / "releases" / commit / "warren"
 
 
+def switch(node, binary):
+    """Restarts a node with another build."""
+    node.cluster.binary = Path(binary)
+    node.restart()
+
+
 def small_cluster(binary, directory, size=3):
     """Returns a cluster with `SHARDS` shards, for a rolling upgrade. It is not started."""
     cluster = Cluster(binary, directory, size)

@@ -148,12 +148,10 @@ def clients(lab, history, scenario, seed):
     threads.append(PikaPublisher(100, PIKA_QUEUE, lab.nodes, history, dice.random()))
     threads.append(PikaConsumer("pika consumer", PIKA_QUEUE, lab.nodes, history, dice.random()))
     queues.append(PIKA_QUEUE)
-    # A cluster refuses AMQP 1.0 links while it has a node of an older release.
-    if scenario.needs != "WARREN_OLD_BIN":
-        queues += workload_amqp10.QUEUES
-        threads += workload_amqp10.clients(
-            lab.nodes, history, dice.random(), scenario.rate / 2, sizes=scenario.sizes, large=scenario.large
-        )
+    queues += workload_amqp10.QUEUES
+    threads += workload_amqp10.clients(
+        lab.nodes, history, dice.random(), scenario.rate / 2, sizes=scenario.sizes, large=scenario.large
+    )
     # Until it is paired, the future standby is an empty cluster that confirms publishes as unroutable.
     serving = getattr(lab, "primary", lab).nodes
     for thread in threads:

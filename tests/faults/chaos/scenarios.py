@@ -10,10 +10,9 @@ from kit import amqp, checker, mqtt_load
 from kit.ledger import History, make_body
 from kit.wait import eventually
 
-from . import damage, degraded, plain, region_loss, sick, workload_amqp10
+from . import damage, degraded, plain, region_loss, sick
 from .lab import Lab, run
 from .regions import Regions, url
-from .run import declare
 from .workload import Consumer, Publisher
 
 
@@ -127,12 +126,8 @@ def _exchange(world, binary, what):
 
 
 def upgrade(world):
-    """Node by node from an older build to this one. AMQP 1.0 clients join after the last node."""
+    """Node by node from an older build to this one."""
     _exchange(world, world.lab.new_binary, "upgrade")
-    declare(world.lab.nodes[0], workload_amqp10.QUEUES)
-    world.queues.extend(workload_amqp10.QUEUES)
-    for client in workload_amqp10.clients(world.lab.nodes, world.history, world.random.random()):
-        world.add(client)
 
 
 def upgrade_and_back(world):

@@ -1,6 +1,5 @@
 """A copy of a running cluster becomes another one, with other names, and nothing is missing in it."""
 
-import itertools
 import json
 import subprocess
 import threading
@@ -99,29 +98,13 @@ def test_a_cluster_is_copied_while_it_serves_and_lives_again_under_other_names(b
         assert len(moving) - len(bodies) <= 1, "only the message between two steps is in both"
 
 
-def backup_with_format_2(single, tmp_path):
-    def format_of(name):
-        assert single.nodes[0].ask("backup", str(tmp_path / name))[0] == 0
-        return json.loads((tmp_path / name / "backup.json").read_text())["format"]
-
-    client = connect(single.nodes[0])
+def test_a_backup_has_format_2(binary, single, tmp_path):
+    backup, client = tmp_path / "backup", connect(single.nodes[0])
     client.declare(1, "queue", durable=True)
-    assert format_of("empty") == 1
     client.publish_confirmed(1, "", "queue", b"body")
-    # A new node enables packed entries shortly after its start.
-    names = (f"full-{number}" for number in itertools.count())
-    return eventually(lambda: format_of(name := next(names)) == 2 and tmp_path / name, "format 2")
-
-
-def test_only_a_backup_with_packed_entries_has_format_2(binary, single, tmp_path):
-    backup = backup_with_format_2(single, tmp_path)
+    assert single.nodes[0].ask("backup", str(backup))[0] == 0
+    assert json.loads((backup / "backup.json").read_text())["format"] == 2
     assert run(binary, "restore", backup, "--data-dir", tmp_path / "new").returncode == 0
-
-
-def test_an_old_release_refuses_a_backup_with_format_2(release_0_2, single, tmp_path):
-    backup = backup_with_format_2(single, tmp_path)
-    refusal = run(release_0_2, "restore", backup, "--data-dir", tmp_path / "old")
-    assert "written by a newer release" in refusal.stderr
 
 
 def test_a_damaged_or_unfinished_backup_is_refused_and_a_used_directory_too(binary, single, tmp_path):

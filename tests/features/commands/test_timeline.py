@@ -194,13 +194,3 @@ def test_a_flood_leaves_the_file_bounded_and_the_rare_entries_in_it(binary, tmp_
         assert rare["queue"] == "orders" and 100 < flood["count"] < 1500
         _, output = node.ask("timeline")
         assert "were dropped" in output and "--expand lists" in output
-
-
-def test_a_node_without_a_timeline_is_named(binary, release_0_2, tmp_path):
-    with clusters.Cluster(release_0_2, tmp_path, size=2) as cluster:
-        cluster.binary = binary
-        upgraded = cluster.nodes[0]
-        upgraded.restart()
-        status, output = upgraded.ask("timeline")
-        assert status == 1 and "n1 started; version" in output, output
-        assert "node n2 runs an older release" in output, output

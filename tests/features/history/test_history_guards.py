@@ -2,9 +2,8 @@
 
 import pytest
 from kit.http import http
-from kit.wait import eventually
 
-from .history_vhost import HOUR_MS, Vhost, payloads, prefixed, small_cluster
+from .history_vhost import payloads, prefixed
 
 NOTHING = "^$"
 
@@ -175,32 +174,3 @@ def test_invalid_limits_are_refused(vhost):
     for key, value in ("history-ttl", -1), ("history-ttl", "1h"), ("history-max-bytes", 0):
         by_argument, by_policy = refusals(vhost, key, value)
         assert key in by_argument and "history" in by_policy
-
-
-def test_the_keys_are_refused_until_the_last_node_is_upgraded(binary, release_0_2, tmp_path):
-    with small_cluster(release_0_2, tmp_path, 3) as cluster:
-        first, second, last = cluster.nodes
-        vhost = Vhost(last, "mixed").create()
-        # 0.2.0 stores arguments that it does not know.
-        early = vhost.declare("early")
-        vhost.close()
-        cluster.binary = binary
-        first.restart()
-        second.restart()
-        vhost.use(first)
-        for key in "history-ttl", "history-max-bytes":
-            eventually(
-                lambda: all(last.name in text for text in refusals(vhost, key, HOUR_MS)),
-                "the errors name the last node",
-            )
-        early.publish_and_purge("before")
-        assert early.entries() == []
-        # An older leader would ignore the filter, and erase everything.
-        status, error = http(first, "DELETE", f"{early.path}/history?host=10.0.0.7")
-        assert status == 400 and last.name in error["reason"], error
-
-        last.restart()
-        eventually(lambda: early.summary()["enabled"], "the upgrade is complete")
-        queue = vhost.declare()
-        queue.publish_and_purge("after")
-        assert (queue.replay(), queue.drain()) == ((1, 0, 0), ["after"])

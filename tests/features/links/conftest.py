@@ -80,13 +80,6 @@ def warren_pair(binary, tmp_path_factory):
         yield Side(old), Side(new)
 
 
-@pytest.fixture(scope="module")
-def previous(release_0_2, tmp_path_factory):
-    """Warren 0.2.0, which links read with both protocols, like RabbitMQ 4."""
-    with warren(release_0_2, tmp_path_factory.mktemp("previous")) as made:
-        yield Side(made)
-
-
 @pytest.fixture(params=["warren", "rabbit43"] if IS_LIVE else ["warren"])
 def migration(request, binary, warren_pair, name):
     """The migration of a new virtual host, between brokers that speak every protocol."""

@@ -6,13 +6,13 @@ import uuid
 
 import pika
 import pytest
+from kit import rabbitmq
 from kit.amqp10_codec import Decimal, Message, Symbol, Timestamp, ULong, message
 from kit.relay import Relay
 from kit.wait import eventually
 
 from . import places
-from .migration_brokers import IS_LIVE, Migration, amqp_client, node_of, warren
-from .sides import Side
+from .migration_brokers import IS_LIVE, Migration, amqp_client, as_side, node_of
 
 AMQP_10_SASL_HEADER = b"AMQP\x03\x01"
 BASIC_CANCEL = bytes([0, 60, 0, 30])
@@ -28,8 +28,7 @@ NATIVE = [
 ]
 # AMQP 1.0 has no application properties of these types.
 NESTED = {"delivery_mode": 2, "type": "t", "headers": {"limits": [1, None], "stamps": {"a": "b"}}}
-PREVIOUS = pytest.param("previous", marks=pytest.mark.slow)
-READ_TWICE = [PREVIOUS, "rabbit43"] if IS_LIVE else [PREVIOUS]
+READ_TWICE = ["rabbit43"] if IS_LIVE else []
 read_twice = pytest.mark.parametrize("migration", READ_TWICE, indirect=True)
 every_source = pytest.mark.parametrize("migration", ["warren", *READ_TWICE], indirect=True)
 
@@ -203,13 +202,10 @@ def test_queues_that_are_read_once_move_unchanged_or_block_the_plan(migration):
         assert [one.bare for one in got] == [Message.decode(one).bare for one in NATIVE]
 
 
-def test_a_publisher_that_has_disconnected_blocks_a_conversion(
-    binary, release_0_2, new, tmp_path_factory, name
-):
-    with (
-        warren(release_0_2, tmp_path_factory.mktemp("old")) as cluster,
-        places.vhost(Side(cluster), name) as old,
-    ):
+@pytest.mark.skipif(not IS_LIVE, reason="needs RabbitMQ 4")
+def test_a_publisher_that_has_disconnected_blocks_a_conversion(binary, new, tmp_path_factory, name):
+    # The shared broker has already counted AMQP 1.0 publishes.
+    with rabbitmq.running(tmp_path_factory.mktemp("old")) as node, places.vhost(as_side(node), name) as old:
         migration = Migration(binary, old, new)
 
         def wait_for_disconnects():

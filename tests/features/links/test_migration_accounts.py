@@ -213,10 +213,6 @@ def test_an_upgrade_during_a_migration_imports_no_policy_again(
         assert [one["name"] for one in node.http(f"/api/policies/{name}")] == ["later"]
 
 
-def test_an_upgrade_hold_blocks_the_plan(binary, release_0_2, warren_pair, tmp_path, name):
-    with warren(release_0_2, tmp_path) as cluster, places.vhost(warren_pair[0], name) as place:
-        side, node = Side(cluster), cluster.nodes[0]
-        assert side.http("PUT", "/global-parameters/warren_upgrade_hold", {"value": "current"})[0] == 201
-        cluster.binary = binary
-        node.restart(*node.options)
-        assert "upgrade is not complete" in Migration(binary, place, side).run("plan", ok=False)
+def test_a_warren_that_is_too_old_blocks_the_plan(binary, release_0_2, warren_pair, tmp_path, name):
+    with warren(release_0_2, tmp_path) as cluster, places.vhost(Side(cluster), name) as old:
+        assert "0.4.0 or later" in Migration(binary, old, warren_pair[1]).run("plan", ok=False)

@@ -6,10 +6,8 @@ import pytest
 from kit import amqp, problems
 from kit import cluster as clusters
 from kit.http import http
-from kit.releases import SHARDS
+from kit.releases import SHARDS, switch
 from kit.wait import eventually
-
-from .test_mixed_groups import switch
 
 
 def open_cluster(binary, directory, size):

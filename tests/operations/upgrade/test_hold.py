@@ -6,11 +6,10 @@ from pathlib import Path
 import pytest
 from kit import standby
 from kit.http import http
-from kit.releases import small_cluster
+from kit.releases import small_cluster, switch
 from kit.wait import eventually
 
 from .stored import connect, durable, numbers, take
-from .test_mixed_groups import switch
 
 OLD_FORMAT = 11
 
@@ -125,25 +124,14 @@ def test_an_older_standby_does_not_undo_the_new_format(binary, previous_release,
         standby.wait_for_cut(other)
 
 
-def test_a_held_cluster_refuses_an_import_whose_policies_have_no_safe_order(binary, release_0_2, tmp_path):
-    def swapped(first, second):
-        common = {"vhost": "/", "apply-to": "queues"}
-        return [
-            {"name": name, "pattern": pattern, "definition": {"dead-letter-exchange": name}, **common}
-            for name, pattern in (("a", first), ("b", second))
-        ]
-
-    with small_cluster(release_0_2, tmp_path, 1) as cluster:
-        [node] = cluster.nodes
-        queues = [{"vhost": "/", "name": name} for name in "xy"]
-        assert (
-            http(node, "POST", "/definitions", {"policies": swapped("^x$", "^y$"), "queues": queues})[0] < 300
-        )
-        upgrade(node, binary, "hold")
-        switch(node, binary)
-        document = {"policies": swapped("^y$", "^x$"), "vhosts": [{"name": "new"}]}
-        status, error = http(node, "POST", "/definitions", document)
-        assert (status, "complete the upgrade first" in error["reason"]) == (400, True)
-        assert http(node, "GET", "/vhosts/new")[0] == 404
-        upgrade(node, binary, "finalize")
-        assert http(node, "POST", "/definitions", document)[0] < 300
+@pytest.mark.limit(300)
+def test_a_new_node_joins_a_held_cluster_of_the_previous_release(binary, previous_release, tmp_path):
+    with small_cluster(previous_release, tmp_path, 1) as cluster:
+        upgrade(cluster.nodes[0], binary, "hold")
+        joined = cluster.add_node()
+        joined.wait_ready()
+        use_features_of_the_new_format(joined)
+        assert state(joined, binary) == (True, True, True)
+        switch(joined, previous_release)
+        with connect(joined) as connection:
+            assert numbers(take(connection.channel(), "jobs")) == [7]

@@ -3,10 +3,10 @@
 import pytest
 from kit import standby
 from kit.http import http
+from kit.releases import switch
 from kit.wait import eventually
 
 from .test_hold import OLD_FORMAT, state, upgrade, use_features_of_the_new_format
-from .test_mixed_groups import switch
 
 
 def single(binary, directory):

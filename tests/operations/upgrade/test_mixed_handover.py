@@ -1,20 +1,11 @@
-"""Handovers, bindings and counts during a rolling upgrade from 0.3.0, which lacks log format 11."""
+"""Handovers, bindings and counts during a rolling upgrade from the previous release."""
 
 import pytest
-from kit.releases import release_binary, small_cluster
+from kit.releases import small_cluster, switch
 from kit.wait import eventually
 
 from ...faults.cluster.test_maintenance import BODIES, connect, fill, hold, take_all
 from .test_hold import state, upgrade
-from .test_mixed_groups import switch
-
-OLD_BINARY = release_binary("c20c0a60")
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(
-        not OLD_BINARY.is_file(), reason="tests/operations/upgrade/release.sh c20c0a60 builds 0.3.0"
-    ),
-]
 
 
 def use_every_node(cluster):
@@ -28,12 +19,12 @@ def use_every_node(cluster):
 
 
 @pytest.mark.limit(300)
-def test_a_held_upgrade_stores_nothing_that_the_old_release_cannot_read(binary, tmp_path):
-    with small_cluster(OLD_BINARY, tmp_path) as cluster:
+def test_a_held_upgrade_stores_nothing_that_the_old_release_cannot_read(binary, previous_release, tmp_path):
+    with small_cluster(previous_release, tmp_path) as cluster:
         first = cluster.nodes[0]
         upgrade(first, binary, "hold")
         fill(first, "jobs", durable=True)
-        for release in binary, OLD_BINARY, binary:
+        for release in binary, previous_release, binary:
             for node in cluster.nodes:
                 consumer, _ = hold(node, "jobs", 1)
                 consumer.close()

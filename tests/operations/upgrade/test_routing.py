@@ -6,13 +6,11 @@ import pytest
 from kit import problems, standby
 from kit.cluster import Cluster
 from kit.http import http
-from kit.releases import small_cluster
 from kit.wait import eventually
 
 from . import single, stored_routing, unpack
 from .stored import connect
 from .stored_routing import POLICIES, VHOST, recorded, routes
-from .test_mixed_groups import switch
 
 LEGACY = {"version", "retry", "timeout", "cap", "mirror"}
 
@@ -112,24 +110,6 @@ def test_a_promoted_standby_keeps_both_kinds_of_routing(node, binary, tmp_path):
         assert (routes(promoted, "new"), legacy(promoted, "new"), legacy(promoted)) == (new, set(), LEGACY)
 
 
-@pytest.mark.limit(300)
-def test_new_routing_waits_for_the_last_node(release_0_2, binary, tmp_path):
-    with small_cluster(release_0_2, tmp_path) as cluster:
-        first, second, last = cluster.nodes
-        switch(first, binary)
-        switch(second, binary)
-        stored_routing.fill(first)
-        eventually(
-            lambda: http(last, "GET", "/global-parameters/routing")[0] == 200, "the old node catches up"
-        )
-        assert_unchanged(last)
-        switch(last, binary)
-        assert_unchanged(last)
-        assert legacy(last) == LEGACY
-        set_again(last, "/policies/routing/version")
-        assert legacy(last) == LEGACY - {"version"}
-
-
 def test_a_stored_pattern_keeps_its_meaning_until_it_is_set_again(release_0_2, binary, tmp_path):
     policy, queue = "/policies/%2F/symbols", "/queues/%2F/%C3%A9"
     with Cluster(release_0_2, tmp_path, size=1) as cluster:
@@ -142,37 +122,3 @@ def test_a_stored_pattern_keeps_its_meaning_until_it_is_set_again(release_0_2, b
         eventually(lambda: set_again(node, policy) or not legacy(node, "%2F"), "the policy is upgraded")
         node.restart()
         assert http(node, "GET", queue)[1]["policy"] == "symbols"
-
-
-def test_a_hold_refuses_imports_that_need_rabbitmqs_routing(release_0_2, binary, tmp_path):
-    def document(name, **fields):
-        common = {"vhost": "/", "name": name, **fields}
-        return {
-            "exchanges": [common | {"type": "x-consistent-hash", "durable": True}],
-            "policies": [common | {"pattern": "", "definition": {"ha-mode": "all", "max-length": 1}}],
-        }
-
-    def mirrors(priority):
-        return {
-            "policies": [document("m", priority=priority)["policies"][0] | {"definition": {"ha-mode": "all"}}]
-        }
-
-    with Cluster(release_0_2, tmp_path, size=1) as cluster:
-        (node,) = cluster.nodes
-        assert http(node, "POST", "/definitions", document("stored"))[0] == 204
-        export = node.http("/api/definitions/%2F")
-        assert http(node, "PUT", "/global-parameters/warren_upgrade_hold", {"value": "current"})[0] == 201
-        (tmp_path / "boot.json").write_text(json.dumps(document("boot")))
-        cluster.binary = binary
-        node.restart(*node.options, "--load-definitions", str(tmp_path / "boot.json"))
-        for refused, count in [(document("new"), 2), (mirrors(1), 1)]:
-            status, body = http(node, "POST", "/definitions", refused)
-            assert (status, body["reason"].count("upgrade is not complete")) == (400, count)
-        assert legacy(node, "%2F") == {"stored", "boot"}
-        import_as(node, "copy", export)
-        for accepted in (
-            document("stored"),
-            mirrors(-1),
-            document("new", legacy_reach=True, legacy_queue_ids={}),
-        ):
-            assert http(node, "POST", "/definitions", accepted)[0] == 204

@@ -11,9 +11,9 @@ from .test_hold import upgrade
 
 
 @pytest.fixture
-def held(binary, release_0_2, tmp_path):
-    """A node of this build that keeps the format of 0.2.0. It has the streams `s` and `copy`."""
-    with speak_streams(Cluster(release_0_2, tmp_path, 1)) as cluster:
+def held(binary, previous_release, tmp_path):
+    """A node of this build under an upgrade hold. It has the streams `s` and `copy`."""
+    with speak_streams(Cluster(previous_release, tmp_path, 1)) as cluster:
         [node] = cluster.nodes
         with connect(node) as client:
             client.create("copy")

@@ -79,9 +79,7 @@ ALL = (
         "upgrade",
         (
             PREVIOUS_RELEASE,
-            Command("tests/operations/upgrade/release.sh 9bc9bb5"),
             Command("tests/operations/upgrade/release.sh b1f76911"),
-            Command("tests/operations/upgrade/release.sh c20c0a60"),
             Command("./warren.sh suite --full tests/operations/upgrade", PYTEST_PASSED),
             chaos("upgrade upgrade-and-back", "2"),
         ),
