@@ -30,7 +30,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The arguments of `warren doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArguments {
-    /// Also check the clock of this node against that of this machine. Can be repeated.
+    /// Also check the clock of the node at this URL. Can be repeated.
     #[arg(long, value_name = "URL")]
     also: Vec<String>,
     #[command(flatten)]

@@ -32,7 +32,7 @@ impl Conversion {
         }
         let (overview, nodes) = (old.get("/api/overview")?, old.list("/api/nodes")?);
         // Warren delivers AMQP 1.0 messages to the links unconverted.
-        let is_warren = text(&overview, "product_name") == "Warren";
+        let is_warren = old.get("/api/warren/upgrade").is_ok();
         let is_rabbitmq_3 = text(&overview, "rabbitmq_version").starts_with("3.");
         let has_plugin = nodes
             .iter()
