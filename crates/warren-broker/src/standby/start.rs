@@ -33,12 +33,9 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Arc<StandbyNode> {
     broker.raft().standby().set_handler(Arc::downgrade(&service) as Weak<dyn StandbyHandler>);
     broker.peers().serve_remote(service);
     let (running, leaderships) = (&broker.running, broker.raft().take_leadership_events());
-    let supervised = Arc::clone(&standby);
-    tokio::spawn(running.clone().run_until_cancelled_owned(async move {
-        // The supervisor starts the hosts of shards, whose records need that format.
-        supervised.broker.raft().wait_for_minimum_format().await;
-        supervisor::run(supervised, leaderships).await;
-    }));
+    tokio::spawn(
+        running.clone().run_until_cancelled_owned(supervisor::run(Arc::clone(&standby), leaderships)),
+    );
     tokio::spawn(running.clone().run_until_cancelled_owned(contact::announce(Arc::clone(&standby))));
     tokio::spawn(
         running.clone().run_until_cancelled_owned(contact::fence_predecessors(Arc::clone(&standby))),

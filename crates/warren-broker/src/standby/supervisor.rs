@@ -47,8 +47,10 @@ pub(super) async fn run(standby: Arc<StandbyNode>, mut events: mpsc::Receiver<Le
         .await;
     let mut check = Box::pin(contact::check_at_startup(&standby));
     loop {
+        // A shard's leader writes records that need the minimum format.
+        let may_lead = standby.broker.raft().has_minimum_format(&standby.broker.catalogue().read());
         let event = tokio::select! {
-            event = events.recv() => match event {
+            event = events.recv(), if may_lead => match event {
                 Some(event) => Some(event),
                 None => return,
             },

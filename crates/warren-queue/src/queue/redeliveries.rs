@@ -25,10 +25,6 @@ pub(crate) struct Redeliveries {
 }
 
 impl Redeliveries {
-    pub(super) fn is_empty(&self) -> bool {
-        self.failures.is_empty() && self.returns.is_empty() && self.annotations.is_empty()
-    }
-
     pub(super) fn failures(&self, position: Position) -> u32 {
         self.failures.get(&position).copied().unwrap_or_default()
     }

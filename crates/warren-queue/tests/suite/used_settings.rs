@@ -1,7 +1,7 @@
 //! A new leader continues from the settings that its predecessor used. The model covers their effect on messages.
 
 use warren_queue::Input;
-use warren_types::{Position, QueueId, QueueSettings};
+use warren_types::{Position, QueueSettings};
 
 use crate::kit::*;
 
