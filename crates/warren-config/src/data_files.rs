@@ -22,6 +22,9 @@ pub const LEFT_MARKER: &str = "left-cluster";
 /// The file with the secret that a cluster without credentials has generated.
 pub const GENERATED_SECRET_FILE: &str = "generated-secret";
 
+/// The marker file of a node whose cluster port had credentials, or was on loopback, at its last start.
+pub const CLOSED_PORT_MARKER: &str = "port-closed";
+
 /// The file with the hosts that the certificates of a cluster's nodes may name.
 pub const NODE_HOSTS_FILE: &str = "node-hosts";
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use warren_tls::cluster::{Credentials, Encryption, Secrets};
 
-use super::data_files::{GENERATED_SECRET_FILE, has_run};
+use super::data_files::{CLOSED_PORT_MARKER, GENERATED_SECRET_FILE, has_run};
 use super::reader::{HostPort, Reader};
 
 /// The warning for a cluster port without authentication.
@@ -34,7 +34,8 @@ pub(super) struct ClusterPort {
 }
 
 /// Reads the settings of the cluster port. A new node does not open it beyond loopback without credentials or
-/// `cluster_insecure`. An existing member does, because it needs its peers to agree on a generated secret.
+/// `cluster_insecure`. A member whose port was already open does, because it needs its peers to agree on a generated
+/// secret.
 pub(super) fn cluster_port(
     reader: &mut Reader<'_>,
     seeds: &[HostPort],
@@ -68,10 +69,10 @@ pub(super) fn cluster_port(
         (false, _) => {}
         (true, true) if data_dir.join(GENERATED_SECRET_FILE).exists() => {}
         (true, _) if insecure => warnings.push(INSECURE_WARNING.to_owned()),
-        (true, true) => warnings.push(format!(
+        (true, true) if !data_dir.join(CLOSED_PORT_MARKER).exists() => warnings.push(format!(
             "{INSECURE_WARNING}; the cluster generates a secret once all nodes are upgraded and no upgrade hold is set"
         )),
-        (true, false) => reader.reject_combination(&format!(
+        (true, _) => reader.reject_combination(&format!(
             "this node has no cluster secret, so any host that reaches its cluster port {listen} could read and \
              change all data. {CREDENTIAL_STEPS}"
         )),

@@ -79,6 +79,17 @@ def test_an_open_cluster_closes_itself_without_disturbing_clients(binary, previo
         assert newcomer.ask("nodes", "secret") == (0, secret)
 
 
+def test_a_member_does_not_open_its_port_when_its_secret_is_missing(binary, tmp_path):
+    cluster = open_cluster(binary, tmp_path, 1)
+    (node,) = cluster.nodes
+    node.variables["WARREN_CLUSTER_SECRET"] = "a secret of some length"
+    with cluster:
+        node.stop()
+        del node.variables["WARREN_CLUSTER_SECRET"]
+        node.start()
+        assert node.process.wait(timeout=60) == 78 and "has no cluster secret" in node.log_path.read_text()
+
+
 @pytest.mark.limit(300)
 def test_a_new_node_opens_its_port_only_with_a_confirmation_and_closes_it_without(binary, tmp_path):
     cluster = open_cluster(binary, tmp_path, 1)

@@ -20,6 +20,7 @@ const NODE_FILES: &[&str] = &[
     "cluster-id",
     "generated-secret",
     "node-hosts",
+    "port-closed",
     "store",
     "store-made",
     "store.damaged",

@@ -75,6 +75,8 @@ fn only_a_member_that_has_run_starts_with_an_open_port() {
     for (files, errors, warnings) in [
         (&["node-id", "last-start", "store-made"][..], 0, 1),
         (&["node-id", "last-start", "store-made", "generated-secret"], 0, 0),
+        // Its secret is missing from the settings.
+        (&["node-id", "last-start", "store-made", "port-closed"], 1, 0),
         // Its store is being rebuilt.
         (&["node-id", "last-start", "generated-secret"], 0, 0),
         // Its first start has failed.

@@ -19,7 +19,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 use warren_config::BrokerConfig;
-use warren_config::data_files::{GENERATED_SECRET_FILE, NODE_HOSTS_FILE, write_atomically};
+use warren_config::data_files::{
+    CLOSED_PORT_MARKER, GENERATED_SECRET_FILE, NODE_HOSTS_FILE, write_atomically,
+};
 use warren_raft::blocking;
 use warren_rpc::tls::{Credentials, SecretStage, Secrets, Security};
 use warren_tls::cluster::host_of;
@@ -33,6 +35,7 @@ pub(crate) struct Trust {
     security: Security,
     directory: PathBuf,
     seeds: BTreeSet<String>,
+    is_on_loopback: bool,
     state: Mutex<State>,
     /// Held from reading the host list until its change is stored.
     updating: tokio::sync::Mutex<()>,
@@ -52,7 +55,8 @@ impl Trust {
     pub(crate) fn new(config: &BrokerConfig, security: Security) -> Self {
         let seeds = config.seeds.iter().filter_map(|seed| host_of(seed)).collect();
         let (state, updating, wake) = Default::default();
-        Self { security, directory: config.data_dir.clone(), seeds, state, updating, wake }
+        let is_on_loopback = config.cluster_listen.ip().to_canonical().is_loopback();
+        Self { security, directory: config.data_dir.clone(), seeds, is_on_loopback, state, updating, wake }
     }
 
     /// Reads the stored state and applies it to `security`. Blocks the calling thread.
@@ -60,6 +64,7 @@ impl Trust {
     /// # Errors
     /// Fails if a file is unusable, because the port would be open without it.
     pub(crate) fn load(self) -> io::Result<Self> {
+        self.record_whether_closed()?;
         match self.security.credentials() {
             Credentials::None => {
                 if let Some(generated) = read(&self.directory, GENERATED_SECRET_FILE)? {
@@ -73,6 +78,17 @@ impl Trust {
             Credentials::Secret(_) | Credentials::SecretFile(_) => {}
         }
         Ok(self)
+    }
+
+    /// The next start then refuses to open a closed port, for example because a variable with the secret is missing.
+    fn record_whether_closed(&self) -> io::Result<()> {
+        let marker = self.directory.join(CLOSED_PORT_MARKER);
+        let is_closed = self.is_on_loopback || *self.security.credentials() != Credentials::None;
+        match (is_closed, marker.exists()) {
+            (true, false) => write_atomically(&self.directory, CLOSED_PORT_MARKER, ""),
+            (false, true) => std::fs::remove_file(marker),
+            (true, true) | (false, false) => Ok(()),
+        }
     }
 
     pub(crate) fn security(&self) -> &Security {
