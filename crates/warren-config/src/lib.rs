@@ -374,6 +374,7 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str, data_dir: &Path) -> (Serve
         auth: warren_auth::Backends::default(),
         auth_mechanisms: access::auth_mechanisms(reader),
         default_vhost: reader.name("default_vhost"),
+        mqtt_exchange: reader.text("mqtt_exchange"),
         anonymous_login: anonymous_login(reader),
         certificate_login: verifies_clients,
         guest_loopback_only: reader.boolean("guest_loopback_only"),

@@ -295,10 +295,10 @@ impl Caller {
                 admin.authorize(&external.principal, &check).await.is_ok()
             }
         };
-        let reads_queue =
-            (permission, target.kind) == (Permission::Read, ResourceKind::Queue) && !self.is_operator;
+        let controls_messages =
+            target.kind == ResourceKind::Queue && permission != Permission::Write && !self.is_operator;
         let is_permitted = is_permitted
-            && (!reads_queue
+            && (!controls_messages
                 || admin.may_read_topics_of(&self.principal(), target.vhost, target.name).await.is_ok());
         is_permitted.then_some(()).ok_or_else(|| ApiError::NotAuthorised("Access refused.".to_owned()))
     }

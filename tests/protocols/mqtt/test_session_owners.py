@@ -1,5 +1,7 @@
 """A session belongs to its user. Each user here may use the topics below some first levels."""
 
+from urllib.parse import quote
+
 import pytest
 from kit import amqp, mqtt
 from kit.http import http
@@ -149,16 +151,42 @@ def test_a_revoked_filter_keeps_its_backlog_until_the_permission_returns(connect
     assert [one.payload for one in client.messages(len(backlog))] == backlog
 
 
-def test_a_sessions_queue_needs_its_topics_on_other_protocols(connect, nodes, name, user):
+@pytest.mark.parametrize("is_subscribed", [True, False], ids=["subscribed", "unsubscribed"])
+def test_a_sessions_queue_needs_every_topic_on_other_protocols(connect, nodes, name, user, is_subscribed):
     client, queue = connect(name, **PERSISTENT), f"mqtt-subscription-{name}qos1"
     client.subscribe(f"{name}/secret", qos=1)
-    client.disconnect()
     connect().store(f"{name}/secret", b"stored")
+    client.expect(mqtt.PUBLISH)
+    if not is_subscribed:
+        client.unsubscribe(f"{name}/secret")
+    client.disconnect()
     stranger = amqp.Client(*nodes[0].address).login(**(login := user(["other"])))
     for number, method in enumerate(["basic.get", "basic.consume", "queue.purge", "queue.delete"], 1):
         stranger.send(stranger.channel(number), method, queue=queue)
         stranger.expect("channel.close", number, reply_code=403)
     stranger.abort()
-    path, get = f"/queues/%2F/{queue}/get", {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
-    assert http(nodes[0], "POST", path, get, f"{login['user']}:p")[0] == 401
-    assert http(nodes[0], "POST", path, get, f"{user([name])['user']}:p")[1][0]["payload"] == "stored"
+    path, get = f"/queues/%2F/{queue}", {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
+    assert http(nodes[0], "POST", f"{path}/get", get, f"{login['user']}:p")[0] == 401
+    assert http(nodes[0], "DELETE", path, user=f"{login['user']}:p")[0] == 401
+    assert http(nodes[0], "DELETE", f"/topic-permissions/%2F/{login['user']}")[0] == 204
+    [fetched] = eventually(
+        lambda: http(nodes[0], "POST", f"{path}/get", get, f"{login['user']}:p")[1], "a message"
+    )
+    assert fetched["payload"] == "stored"
+
+
+@pytest.mark.parametrize("suffix", ["NAMEqos1", "$share/g/NAME"])
+def test_another_user_cannot_prepare_a_subscriptions_queue(nodes, name, user, suffix):
+    """A dead letter exchange or a consumer would get the messages of whichever client subscribes later."""
+    queue, login = f"mqtt-subscription-{suffix.replace('NAME', name)}", user(["other"])
+    arguments = {
+        "x-message-ttl": 0,
+        "x-dead-letter-exchange": "amq.topic",
+        "x-dead-letter-routing-key": "other.a",
+    }
+    stranger = amqp.Client(*nodes[0].address).login(**login)
+    stranger.send(stranger.channel(1), "queue.declare", queue=queue, durable=True, arguments=arguments)
+    stranger.expect("channel.close", 1, reply_code=403)
+    stranger.abort()
+    path, body = f"/queues/%2F/{quote(queue, safe='')}", {"durable": True, "arguments": arguments}
+    assert http(nodes[0], "PUT", path, body, f"{login['user']}:p")[0] == 401

@@ -5,7 +5,8 @@ use warren_catalogue::{Access, Catalogue, ExchangeKind, Resource};
 use warren_types::AmqpError;
 
 /// The name prefixes of the queues behind MQTT's and STOMP's subscriptions.
-const SUBSCRIPTION_QUEUES: [&str; 2] = ["mqtt-subscription-", "stomp-subscription-"];
+const MQTT_QUEUES: &str = "mqtt-subscription-";
+const STOMP_QUEUES: &str = "stomp-subscription-";
 
 /// Decides a check with the permissions of the internal user `user`.
 pub(super) fn check_internal(
@@ -58,20 +59,25 @@ pub(crate) fn topic_check<'a>(
     is_topic.then(|| Check::topic(vhost, permission(access), exchange, routing_key))
 }
 
-/// Returns the topic checks for taking the messages of a subscription's queue by its name. Subscribers are commonly
-/// granted all such queues, and only their topic permissions keep them apart. Other queues need no such checks.
-pub(crate) fn subscription_checks(catalogue: &Catalogue, vhost: &str, queue: &str) -> Vec<Check<'static>> {
-    let is_subscription = SUBSCRIPTION_QUEUES.iter().any(|prefix| queue.starts_with(prefix));
-    let spec = is_subscription.then(|| catalogue.queue(vhost, queue)).flatten();
+/// Returns the topic checks for using a subscription's queue by its name. Subscribers are commonly granted all such
+/// queues, and only their topic permissions keep them apart. Other queues need no such checks.
+///
+/// An MQTT queue needs every topic. Its bindings do not cover the messages that were queued before an UNSUBSCRIBE, or
+/// those that a later SUBSCRIBE sends to a consumer or a dead letter exchange that was set up in advance.
+pub(crate) fn subscription_checks(
+    catalogue: &Catalogue,
+    mqtt_exchange: &str,
+    vhost: &str,
+    queue: &str,
+) -> Vec<Check<'static>> {
+    let check = |exchange: &str, key: &str| {
+        topic_check(catalogue, vhost, Access::Read, exchange, key).map(|check| check.to_static())
+    };
+    let is_mqtt = queue.starts_with(MQTT_QUEUES);
+    let spec = (is_mqtt || queue.starts_with(STOMP_QUEUES)).then(|| catalogue.queue(vhost, queue)).flatten();
     let bindings = spec.into_iter().flat_map(|spec| catalogue.bindings_of_queue(spec.id));
-    bindings
-        .filter_map(|binding| {
-            Some(
-                topic_check(catalogue, vhost, Access::Read, &binding.source, &binding.routing_key)?
-                    .to_static(),
-            )
-        })
-        .collect()
+    let every_topic = is_mqtt.then(|| check(mqtt_exchange, "#")).flatten();
+    bindings.filter_map(|binding| check(&binding.source, &binding.routing_key)).chain(every_topic).collect()
 }
 
 fn permission(access: Access) -> Permission {

@@ -61,8 +61,7 @@ impl Caller {
                 if generated_name.is_none() {
                     check_queue_name(&declare.name)?;
                 }
-                self.require(Access::Configure, Resource::Queue(generated_name.unwrap_or(&declare.name)))
-                    .await
+                self.require_messages(Access::Configure, generated_name.unwrap_or(&declare.name)).await
             }
             Request::QueueBind(binding) | Request::QueueUnbind(binding) if is_reply(&binding.queue) => {
                 Err(AmqpError::new(
@@ -151,7 +150,7 @@ impl Caller {
         self.require_topics_of(queue).await
     }
 
-    /// Checks the permissions for taking a queue's messages, or for deleting them.
+    /// Checks the permissions for taking a queue's messages, or for deciding what happens to them.
     async fn require_messages(&self, access: Access, queue: &str) -> Result<(), AmqpError> {
         self.require(access, Resource::Queue(queue)).await?;
         self.require_topics_of(queue).await
@@ -168,7 +167,7 @@ impl Caller {
     /// Returns the topic checks for a queue, unless this is an MQTT client, whose session checks its filters.
     pub(super) fn subscription_checks(&self, catalogue: &Catalogue, queue: &str) -> Vec<Check<'static>> {
         if self.client_id.is_empty() {
-            subscription_checks(catalogue, &self.vhost, queue)
+            subscription_checks(catalogue, &self.broker.config().mqtt_exchange, &self.vhost, queue)
         } else {
             Vec::new()
         }

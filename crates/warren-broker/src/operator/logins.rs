@@ -70,7 +70,8 @@ impl Logins for Operator {
     }
 
     async fn may_read_topics_of(&self, user: &Principal, vhost: &str, queue: &str) -> Result<(), AdminError> {
-        let checks = subscription_checks(&self.broker.catalogue().read(), vhost, queue);
+        let mqtt_exchange = &self.broker.config().mqtt_exchange;
+        let checks = subscription_checks(&self.broker.catalogue().read(), mqtt_exchange, vhost, queue);
         for check in checks {
             self.authorize(user, &check).await?;
         }

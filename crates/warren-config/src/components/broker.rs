@@ -67,6 +67,8 @@ pub struct BrokerConfig {
     pub cluster_name: Option<String>,
     /// The virtual host that a new cluster is created with. Default `/`.
     pub default_vhost: String,
+    /// The topic exchange of MQTT clients, whose topic permissions protect their queues. Default `amq.topic`.
+    pub mqtt_exchange: String,
     /// The user name and password for SASL ANONYMOUS logins. If `None`, the mechanism is not offered. Default
     /// guest / guest.
     pub anonymous_login: Option<(String, String)>,
