@@ -25,6 +25,8 @@ impl AccessChanges {
     /// Records a command that has led to `revision`.
     pub(crate) fn record(&mut self, command: &Command, revision: u64) {
         let user = match command {
+            // A node may see a deletion only after the name has been given to a new user.
+            Command::PutUser(record) => &record.name,
             Command::SetPermissions(record) => &record.user,
             Command::SetTopicPermissions(record) => &record.user,
             Command::ClearPermissions { user, .. } | Command::ClearTopicPermissions { user, .. } => user,

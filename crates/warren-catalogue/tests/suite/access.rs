@@ -117,3 +117,14 @@ fn a_login_needs_the_password() {
         assert_eq!(set(bad), Err(AuthError::BadHash(name())), "{bad}");
     }
 }
+
+#[test]
+fn a_deletion_is_reported_even_if_the_name_has_a_new_user() {
+    let mut catalogue = with_permissions(".*", ".*", ".*");
+    let (before, user) = (catalogue.access_revision(), catalogue.user("u").unwrap().clone());
+    assert!(!catalogue.has_access_changed("u", before));
+    apply(&mut catalogue, Command::DeleteUser { name: "u".to_owned() });
+    apply(&mut catalogue, Command::PutUser(user));
+    assert!(catalogue.has_access_changed("u", before));
+    assert!(!catalogue.has_access_changed("guest", before));
+}
