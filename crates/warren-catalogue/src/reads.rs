@@ -247,6 +247,12 @@ impl Catalogue {
         self.queue_index.get(queue)
     }
 
+    /// The exclusive queues of a connection.
+    #[must_use]
+    pub fn queues_owned_by(&self, owner: ExclusiveOwner) -> Vec<QueueId> {
+        self.queue_index.owned_by(owner)
+    }
+
     /// The queues of a virtual host, in the order they were declared.
     pub fn queues(&self, vhost: &str) -> impl Iterator<Item = &Arc<QueueSpec>> {
         self.vhosts.get(vhost).into_iter().flat_map(|vhost| vhost.queues.values())

@@ -5,13 +5,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use futures_util::{StreamExt as _, stream};
+use tokio::time::Instant;
 use warren_broker::Principal;
-use warren_broker::admin::Admin;
+use warren_broker::access::is_backend_fault;
+use warren_broker::admin::{Admin, AdminError};
 use warren_broker::auth::Check;
 
-/// How long a UI session or an event stream relies on a login before it repeats the login. This is the longest
-/// that a change in the backend can go unnoticed, in addition to the backend's cache.
+/// How long a UI session or an event stream relies on a login before it repeats the login.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// How long they rely on a backend's decision about a vhost, which guards its messages. It matches a consumer's checks.
+const VHOST_RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent vhost checks for one request, so that a listing leaves most of the backend's
 /// connections to other users.
 const CONCURRENT_CHECKS: usize = 4;
@@ -21,8 +24,8 @@ pub(crate) struct External {
     pub(crate) principal: Principal,
     /// Whether the internal database has an unrelated user of the same name.
     pub(crate) has_namesake: bool,
-    /// Whether the user may access each vhost that has been checked.
-    vhosts: Mutex<HashMap<String, bool>>,
+    /// Whether the user may access each vhost that has been checked, and when that was decided.
+    vhosts: Mutex<HashMap<String, (bool, Instant)>>,
 }
 
 impl External {
@@ -41,19 +44,23 @@ impl External {
         stream::iter(names).for_each_concurrent(CONCURRENT_CHECKS, check).await;
     }
 
-    /// Returns whether the user may access a vhost. The backend is asked once per login.
+    /// Returns whether the user may access a vhost. If the backend fails, its previous decision stands.
     pub(crate) async fn enters(&self, admin: &dyn Admin, vhost: &str) -> bool {
-        if let Some(is_allowed) = self.vhosts().get(vhost) {
-            return *is_allowed;
+        let known = self.vhosts().get(vhost).copied();
+        if let Some((is_allowed, _)) = known.filter(|(_, at)| at.elapsed() < VHOST_RECHECK_INTERVAL) {
+            return is_allowed;
         }
-        let is_allowed = admin.authorize(&self.principal, &Check::vhost(vhost)).await.is_ok();
-        self.vhosts().insert(vhost.to_owned(), is_allowed);
+        let is_allowed = match admin.authorize(&self.principal, &Check::vhost(vhost)).await {
+            Err(AdminError::Refused(error)) if is_backend_fault(&error) => self.can_see(vhost),
+            decision => decision.is_ok(),
+        };
+        self.vhosts().insert(vhost.to_owned(), (is_allowed, Instant::now()));
         is_allowed
     }
 
     /// Returns whether the user may access a vhost. A vhost that has not been checked is hidden.
     pub(crate) fn can_see(&self, vhost: &str) -> bool {
-        self.vhosts().get(vhost) == Some(&true)
+        self.vhosts().get(vhost).is_some_and(|(is_allowed, _)| *is_allowed)
     }
 
     /// Returns the time until the user's token expires, if it has an expiry.
@@ -65,7 +72,7 @@ impl External {
         self.remaining() == Some(Duration::ZERO)
     }
 
-    fn vhosts(&self) -> MutexGuard<'_, HashMap<String, bool>> {
+    fn vhosts(&self) -> MutexGuard<'_, HashMap<String, (bool, Instant)>> {
         self.vhosts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -6,6 +6,9 @@ renewal, are in test_oauth2_protocols.py.
 """
 
 import contextlib
+import json
+import urllib.error
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
@@ -25,8 +28,11 @@ SEARCH_DONE, UNAVAILABLE = 0x65, 52
 SETTINGS = f"""
 heartbeat = 0
 auth_backends.1 = internal
-auth_backends.2 = http
-auth_backends.3 = ldap
+auth_backends.2.authn = http
+auth_backends.2.authz = internal
+auth_backends.3 = http
+auth_backends.4 = ldap
+deprecated_features.permit.amqp_address_v1 = true
 auth_http.request_timeout = 60000
 auth_ldap.servers.1 = 127.0.0.1
 auth_ldap.timeout = 60000
@@ -106,21 +112,47 @@ class WebAmqp(Amqp):
     web = "amqp"
 
 
+class AmqpStream(Amqp):
+    rights, keeps = ("queue",), None
+
+    def start(self):
+        self.declare(**{"x-queue-type": "stream"})
+        self.connect()
+        self.client.call(1, "basic.qos", prefetch_count=10)
+        self.client.consume(1, "q", arguments={"x-stream-offset": "first"})
+
+
 class AmqpExclusive(Amqp):
     rights, keeps = ("queue", "exchange", "topic"), None
 
-    def start(self):
+    def bind(self):
         self.connect()
         self.client.declare(1, "q", exclusive=True)
         self.client.call(1, "queue.bind", queue="q", exchange="amq.topic", routing_key="own")
+
+    def start(self):
+        self.bind()
         self.client.consume(1, "q")
+
+    def is_bound(self):
+        return http(self.node, "GET", f"/bindings/{self.vhost}/e/amq.topic/q/q")[1] != []
 
     def await_end(self, right):
         self.client.expect("basic.cancel")
-        path = f"/bindings/{self.vhost}/e/amq.topic/q/q"
-        eventually(
-            lambda: (http(self.node, "GET", path)[1] == []) == (right != "queue"), "the binding follows"
-        )
+        eventually(lambda: self.is_bound() == (right == "queue"), "the binding follows")
+
+
+class AmqpExclusivePolling(AmqpExclusive):
+    rights = ("exchange", "topic")
+
+    def start(self):
+        self.bind()
+
+    def receive(self):
+        assert self.client.get(1, "q")
+
+    def await_end(self, _):
+        eventually(lambda: not self.is_bound(), "the binding is removed", TIMEOUT_S, every_s=0.5)
 
 
 class AmqpDirectReply(Amqp):
@@ -158,19 +190,27 @@ class AmqpPolling(Amqp):
 
 
 class Amqp10(Operation):
-    keeps = "q"
+    keeps, address = "q", amqp10.queue_address("q")
 
     def start(self):
         self.declare()
-        self.client = amqp10.Connection(self.node.address, TIMEOUT_S).login(*self.login, vhost=self.vhost)
-        self.session = self.client.session()
-        self.receiver = self.session.receiver(amqp10.queue_address("q"), credit=10)
+        self.client = amqp10.Connection(self.node.address, TIMEOUT_S, self.socket())
+        self.session = self.client.login(*self.login, vhost=self.vhost).session()
+        self.receiver = self.session.receiver(self.address, credit=10)
 
     def receive(self):
         self.receiver.receive()
 
     def await_end(self, _):
         assert self.session.ended().condition == "amqp:unauthorized-access"
+
+
+class WebAmqp10(Amqp10):
+    rights, web = ("queue",), "amqp"
+
+
+class Amqp10Exchange(Amqp10):
+    rights, keeps, address = ("topic",), None, "/exchange/amq.topic/own"
 
 
 class StompQueue(Operation):
@@ -208,10 +248,12 @@ class Mqtt(Operation):
     rights = ("vhost", "queue", "exchange", "topic")
     queue, filter, expiry_s = "mqtt-subscription-cqos1", "own", 0
 
-    def start(self):
-        self.client = mqtt.Client(("127.0.0.1", self.node.mqtt_port), 5, "c", TIMEOUT_S, self.socket())
-        user, password = f"{self.vhost}:{self.login[0]}", self.login[1]
-        self.client.open(user=user, password=password, keep_alive=0, session_expiry=self.expiry_s)
+    def connect(self, user, password, **options):
+        client = mqtt.Client(("127.0.0.1", self.node.mqtt_port), 5, "c", TIMEOUT_S, self.socket())
+        return client.open(user=f"{self.vhost}:{user}", password=password, keep_alive=0, **options)
+
+    def start(self, **options):
+        self.client = self.connect(*self.login, session_expiry=self.expiry_s, **options)
         assert self.client.subscribe(self.filter, qos=1) == [1]
 
     def receive(self):
@@ -244,6 +286,21 @@ class MqttShared(Mqtt):
 
     def await_end(self, _):
         eventually(lambda: self.has_no_consumer(self.keeps), "the member leaves", TIMEOUT_S, every_s=0.5)
+
+
+class MqttWill(Mqtt):
+    rights = ("vhost",)
+
+    def start(self):
+        self.admin.declare(1, "wills", durable=True)
+        self.admin.call(1, "queue.bind", queue="wills", exchange="amq.topic", routing_key="will")
+        super().start(will=("will", b"gone", 1, 0))
+
+    def await_end(self, right):
+        super().await_end(right)
+        # A client's earlier will is published or dropped before its next CONNACK.
+        self.connect("guest", "guest").disconnect()
+        assert not self.admin.get(1, "wills", True)
 
 
 class Stream(Operation):
@@ -287,7 +344,9 @@ class Internal:
         )
 
     def revoke(self, right):
-        if right == "vhost":
+        if right == "user":
+            assert http(self.node, "DELETE", f"/users/{self.vhost}")[0] == 204
+        elif right == "vhost":
             assert http(self.node, "DELETE", f"/permissions/{self.vhost}/{self.vhost}")[0] == 204
         elif right == "topic":
             limits = {"exchange": "amq.topic", "write": ".*", "read": "^other"}
@@ -299,6 +358,14 @@ class Internal:
         self.revoke("vhost")
         self.set_read(".*")
         return lambda: True
+
+
+class Mixed(Internal):
+    """The HTTP backend checks the password, and the internal database has the permissions."""
+
+    def __init__(self, node, vhost):
+        super().__init__(node, vhost)
+        self.login = (node.service.add_user(vhost, "external"), "external")
 
 
 class Http:
@@ -370,9 +437,11 @@ class Ldap:
 
 
 OPERATIONS = [
-    Amqp, WebAmqp, AmqpExclusive, AmqpDirectReply, AmqpPolling, Amqp10, StompQueue, StompTopic, WebStompTopic,
-    Mqtt, WebMqtt, MqttPersistent, MqttShared, Stream, StreamGroup,
+    Amqp, WebAmqp, AmqpStream, AmqpExclusive, AmqpExclusivePolling, AmqpDirectReply, AmqpPolling,
+    Amqp10, WebAmqp10, Amqp10Exchange, StompQueue, StompTopic, WebStompTopic,
+    Mqtt, WebMqtt, MqttPersistent, MqttShared, MqttWill, Stream, StreamGroup,
 ]  # fmt: skip
+ONE_OF_EACH_KIND = [Amqp, Amqp10, StompTopic, MqttPersistent, MqttShared, Stream]
 BACKENDS = [Internal, Http, Ldap]
 
 
@@ -389,10 +458,12 @@ class Case:
 REVOCATIONS = [
     Case(backend, one, right) for backend in BACKENDS for one in OPERATIONS for right in one.rights
 ]
+REVOCATIONS += [Case(Mixed, one, one.rights[0]) for one in (*ONE_OF_EACH_KIND, MqttWill)]
+REVOCATIONS += [Case(Internal, one, "user") for one in ONE_OF_EACH_KIND]
 CONTROLS = [
     Case(backend, one, control)
     for backend in BACKENDS
-    for one in (Amqp, Amqp10, StompTopic, MqttPersistent, MqttShared, Stream)
+    for one in ONE_OF_EACH_KIND
     for control in backend.controls
 ]
 
@@ -428,7 +499,14 @@ def start(node, case):
 
 
 def expect_end(case, operation):
-    operation.await_end(case.event)
+    def is_disconnected():
+        connections = http(operation.node, "GET", f"/vhosts/{case}/connections")[1]
+        return {one["user"] for one in connections} == {"guest"}
+
+    if case.event == "user":
+        eventually(is_disconnected, "the node closes the connection", TIMEOUT_S, every_s=0.5)
+    else:
+        operation.await_end(case.event)
     operation.close()
     if queue := operation.keeps:
         message = eventually(lambda: operation.admin.get(1, queue, True), "the message returns")
@@ -458,3 +536,37 @@ def test_a_revocation_ends_every_operation_and_a_blink_or_an_outage_ends_none(no
         checks = {case: pool.submit(expect_survival, running[case][1], noticed[case]) for case in CONTROLS}
         failures |= {str(case): check.exception() for case, check in checks.items()}
     assert {case: repr(error) for case, error in failures.items() if error} == {}
+
+
+def test_a_lost_vhost_ends_a_ui_session_there_and_refuses_the_next_consumer(node):
+    backend, consumer = start(node, case := Case(Http, Amqp, "session"))
+    (user, password), cookies = backend.login, urllib.request.HTTPCookieProcessor()
+    node.service.add_user(user, tags="management")
+    login = json.dumps({"name": user, "password": password}).encode()
+    url, ui = f"http://127.0.0.1:{node.http_port}/api", {"x-warren-pages": "1"}
+    browser = urllib.request.build_opener(cookies)
+    browser.open(urllib.request.Request(f"{url}/session", login, ui)).close()
+
+    def may_fetch():
+        get = json.dumps({"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"}).encode()
+        try:
+            browser.open(urllib.request.Request(f"{url}/queues/{case}/q/get", get, ui)).close()
+        except urllib.error.HTTPError as error:
+            assert error.code == 401
+            return False
+        return True
+
+    assert may_fetch()
+    logins = len(node.service.calls(user, "user"))
+    # A declaration confirms the vhost if that is due, so the node remembers a recent grant.
+    consumer.client.declare(1, "q", passive=True)
+    node.service.add_user(
+        user, tags="management", check=lambda path, _: "deny" if path == "vhost" else "allow"
+    )
+    consumer.client.expect("basic.cancel")
+    consumer.client.send(1, "basic.consume", queue="q")
+    consumer.client.expect("channel.close", 1, reply_code=403)
+    eventually(lambda: not may_fetch(), "the session is refused", TIMEOUT_S, every_s=0.5)
+    assert len(node.service.calls(user, "user")) == logins, "the refusal waited for the next login"
+    consumer.close()
+    consumer.admin.abort()

@@ -323,8 +323,15 @@ impl Principal {
         }
     }
 
+    /// Forgets a revoked grant. All others depend on that of the virtual host.
     pub(super) fn forget_grant(&self, check: &Check<'_>) {
-        self.external().iter().for_each(|external| external.grants.lock().revoke(check));
+        let Some(external) = self.external() else { return };
+        if check.target == Target::Vhost {
+            external.vhost.lock().iter_mut().for_each(|(_, due)| *due = Instant::now());
+            external.grants.lock().clear();
+        } else {
+            external.grants.lock().revoke(check);
+        }
     }
 
     /// Whether the permissions come from a token. Two tokens of one user may differ in them.

@@ -371,7 +371,7 @@ impl Undo {
             let _stopping = broker.session(got.source.host).inputs().send(input).await;
         }
         match performed.effect {
-            Effect::Nothing | Effect::Rechecked | Effect::NoConsumer { .. } => {}
+            Effect::Nothing | Effect::Binding | Effect::Rechecked | Effect::NoConsumer { .. } => {}
             Effect::Owner => broker.release_owner(self.caller.owner()).await,
             Effect::Consumer { subscription, host, .. } => {
                 let input = SessionInput::Unsubscribe(subscription);

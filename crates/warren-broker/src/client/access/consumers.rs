@@ -3,8 +3,10 @@
 //!
 //! A consumer needs its virtual host and its queue. It also needs the bindings that are part of its subscription: that
 //! of a STOMP destination, and those of an exclusive queue. Any other binding is shared topology, and has no user.
+//!
+//! The bindings of an exclusive queue are checked even while it has no consumer, because its owner can fetch from it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use tracing::debug;
@@ -19,8 +21,8 @@ use crate::audit::Protocol;
 use crate::client::Client;
 use crate::session::handle::SessionInput;
 
-/// A consumer, and the binding of its exclusive queue if the need is about that.
-type Key = (SubscriptionId, Option<Box<BindingRecord>>);
+/// What ends when a need is refused: a consumer, a binding of an exclusive queue, or both.
+type Key = (Option<SubscriptionId>, Option<Box<BindingRecord>>);
 
 #[derive(Default)]
 pub(in crate::client) struct ConsumerAccess {
@@ -70,6 +72,10 @@ impl Client {
         if let Some(destinations) = &mut self.access.destinations {
             destinations.by_consumer.extend(destinations.latest.take().map(|need| (subscription, need)));
         }
+        self.watch_access();
+    }
+
+    pub(in crate::client) fn watch_access(&mut self) {
         if !self.protocol_checks_access() {
             self.access.watch.on_started(&self.authorizer());
         }
@@ -97,14 +103,18 @@ impl Client {
         let has_vhost = revoked.iter().all(|(_, error)| error.code != ReplyCode::NotAllowed);
         for ((subscription, binding), error) in revoked {
             if let Some(binding) = binding.filter(|_| has_vhost) {
-                // Otherwise a new consumer of the queue would continue the subscription.
+                if subscription.is_none() {
+                    self.report_revoked("binding", &error);
+                }
+                // Otherwise a new consumer or a fetch would continue the subscription.
                 let broker = Arc::clone(&self.caller.broker);
                 self.caller.broker.spawn_serving(async move {
                     if let Err(error) = broker.change(Command::Unbind(*binding)).await {
-                        debug!(%error, "failed to remove a revoked binding; the next consumer's check retries");
+                        debug!(%error, "failed to remove a revoked binding; the next check retries");
                     }
                 });
             }
+            let Some(subscription) = subscription else { continue };
             let Some(consumer) = self.consumer(subscription) else { continue };
             self.report_revoked("consumer", &error);
             if self.entry.uses_links() {
@@ -130,23 +140,34 @@ impl Client {
 
     fn consumer_needs(&self) -> Vec<(Key, Need)> {
         let (catalogue, mut needs) = (self.caller.broker.catalogue().read(), Vec::new());
+        let bindings = |subscription: Option<SubscriptionId>, queue| {
+            catalogue.bindings_of_queue(queue).map(move |binding| {
+                let need =
+                    Need::Subscribe { exchange: binding.source.clone(), key: binding.routing_key.clone() };
+                ((subscription, Some(Box::new(binding))), need)
+            })
+        };
+        let mut unconsumed = BTreeSet::from_iter(catalogue.queues_owned_by(self.caller.owner()));
         for subscription in self.subscriptions() {
             let queue =
                 self.consumer(subscription).and_then(|consumer| catalogue.queue_by_id(consumer.queue));
             let Some(queue) = queue else { continue };
-            needs.push(((subscription, None), Need::Vhost));
+            needs.push(((Some(subscription), None), Need::Vhost));
             if is_reply_queue(&queue.name) {
                 continue;
             }
-            needs.push(((subscription, None), Need::Consume(queue.name.to_string())));
+            needs.push(((Some(subscription), None), Need::Consume(queue.name.to_string())));
             let destination =
                 self.access.destinations.as_ref().and_then(|all| all.by_consumer.get(&subscription));
-            needs.extend(destination.map(|need| ((subscription, None), need.clone())));
-            for binding in queue.exclusive.iter().flat_map(|_| catalogue.bindings_of_queue(queue.id)) {
-                let need =
-                    Need::Subscribe { exchange: binding.source.clone(), key: binding.routing_key.clone() };
-                needs.push(((subscription, Some(Box::new(binding))), need));
+            needs.extend(destination.map(|need| ((Some(subscription), None), need.clone())));
+            if queue.exclusive.is_some() {
+                unconsumed.remove(&queue.id);
+                needs.extend(bindings(Some(subscription), queue.id));
             }
+        }
+        needs.extend(unconsumed.into_iter().flat_map(|queue| bindings(None, queue)));
+        if !needs.is_empty() {
+            needs.push(((None, None), Need::Vhost));
         }
         needs
     }

@@ -143,7 +143,8 @@ impl Client {
         }
 
         match std::mem::replace(&mut performed.effect, Effect::Nothing) {
-            Effect::Nothing | Effect::Rechecked => {}
+            Effect::Binding if self.owns_queues => self.watch_access(),
+            Effect::Nothing | Effect::Binding | Effect::Rechecked => {}
             Effect::Owner => self.owns_queues = true,
             Effect::Consumer { subscription, host, queue, auto_delete, reads, timeout_ms, info } => {
                 if reads {

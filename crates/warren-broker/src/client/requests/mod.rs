@@ -47,7 +47,9 @@ pub(crate) async fn perform(caller: Caller, request: Request, subscription: Subs
         Request::ExchangeBind(bind) => bind::exchange(&caller, bind, bind::Change::Bind).await.into(),
         Request::ExchangeUnbind(bind) => bind::exchange(&caller, bind, bind::Change::Unbind).await.into(),
         Request::QueueDeclare(declare) => declare::declare(&caller, declare, generated_name).await,
-        Request::QueueBind(bind) => bind::queue(&caller, bind, bind::Change::Bind).await.into(),
+        Request::QueueBind(bind) => {
+            RequestResult::with(bind::queue(&caller, bind, bind::Change::Bind).await, Effect::Binding)
+        }
         Request::QueueUnbind(bind) => bind::queue(&caller, bind, bind::Change::Unbind).await.into(),
         Request::QueuePurge(purge) => purge::purge(&caller, &purge.queue).await.into(),
         Request::QueueDelete(delete) => {

@@ -13,6 +13,8 @@ pub(crate) enum Effect {
     Nothing,
     /// The connection now owns an exclusive queue, which must be deleted when the connection closes.
     Owner,
+    /// A queue may have a new binding.
+    Binding,
     /// A consumer was started.
     Consumer {
         subscription: SubscriptionId,

@@ -153,11 +153,11 @@ impl LoggedIn {
         self.respond(tag, async move { work.await.map(|()| Response::Done) });
     }
 
-    /// Stores the will. An internal user's will is authorized when it is published. Any other user's credentials end
-    /// with the connection, so theirs is authorized now, and is not stored if it is refused.
+    /// Stores the will. If the catalogue has the user's permissions, the will is authorized when it is published. Any
+    /// other user's credentials end with the connection, so theirs is authorized now, and is not stored if it is refused.
     fn store_will(&mut self, tag: u64, message: Message, delay_s: u32) {
         let principal = self.channel.principal();
-        let (user, authorized) = match principal.is_internal()
+        let (user, authorized) = match principal.has_internal_permissions()
             && principal.name() != Journals::AUTHORIZED_USER
         {
             true => (principal.name().to_owned(), None),
