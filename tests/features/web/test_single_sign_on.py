@@ -86,7 +86,15 @@ def site(binary, tmp_path_factory):
 @pytest.fixture
 def page(window, site):
     site.roles.write_text(json.dumps({"alice": ["mq.tag:administrator"], "bob": ["mq.read:*/*"]}))
-    return window(site.node, ignore_https_errors=True).page
+    opened = window(site.node, ignore_https_errors=True)
+
+    def on_failure(request):
+        # A navigation aborts the requests of the previous page.
+        if request.failure != "net::ERR_ABORTED":
+            opened.wrong.append(f"{request.url}: {request.failure}")
+
+    opened.page.on("requestfailed", on_failure)
+    return opened.page
 
 
 def sign_in(page, button, account):
@@ -105,6 +113,8 @@ def test_login_refresh_and_logout(page, site, button):
     page.clock.install()
     page.goto(f"{site.ui}#/queues")
     sign_in(page, button, "alice")
+    # If the login fails, this shows the error of the UI or of the provider.
+    expect(page.locator("body")).to_contain_text("Log out alice")
     expect(page.get_by_role("heading", level=1, name="Queues")).to_be_visible()
     assert page.url == f"{site.ui}#/queues"
     assert whoami(page, site)["tags"] == ["administrator"]
