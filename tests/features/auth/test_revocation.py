@@ -7,6 +7,7 @@ renewal, are in test_oauth2_protocols.py.
 
 import contextlib
 import json
+import time
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -556,9 +557,10 @@ def test_a_lost_vhost_ends_a_ui_session_there_and_refuses_the_next_consumer(node
             return False
         return True
 
+    # The node checks consumers every 5 s, so the consumer ends while the declaration's grant is recent.
+    time.sleep(8.5)
     assert may_fetch()
     logins = len(node.service.calls(user, "user"))
-    # A declaration confirms the vhost if that is due, so the node remembers a recent grant.
     consumer.client.declare(1, "q", passive=True)
     node.service.add_user(
         user, tags="management", check=lambda path, _: "deny" if path == "vhost" else "allow"

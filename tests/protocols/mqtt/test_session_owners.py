@@ -169,10 +169,12 @@ def test_a_sessions_queue_needs_every_topic_on_other_protocols(connect, nodes, n
     assert http(nodes[0], "POST", f"{path}/get", get, f"{login['user']}:p")[0] == 401
     assert http(nodes[0], "DELETE", path, user=f"{login['user']}:p")[0] == 401
     assert http(nodes[0], "DELETE", f"/topic-permissions/%2F/{login['user']}")[0] == 204
-    [fetched] = eventually(
-        lambda: http(nodes[0], "POST", f"{path}/get", get, f"{login['user']}:p")[1], "a message"
-    )
-    assert fetched["payload"] == "stored"
+
+    def fetch():
+        status, messages = http(nodes[0], "POST", f"{path}/get", get, f"{login['user']}:p")
+        return status == 200 and messages
+
+    assert eventually(fetch, "the message is requeued")[0]["payload"] == "stored"
 
 
 @pytest.mark.parametrize("suffix", ["NAMEqos1", "$share/g/NAME"])
