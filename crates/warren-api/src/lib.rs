@@ -1,4 +1,5 @@
-//! Request and response types of the HTTP API, shared by the server and the command-line tools.
+//! Request and response types of the HTTP API, shared by the server and the command-line tools. [`calls`] has
+//! those that nodes exchange to serve an operator.
 //!
 //! The doc comments on these types are also the descriptions in the OpenAPI document. A field with `?` or
 //! `skip_serializing_if` is absent when it has no value; any other optional field is null.
@@ -11,6 +12,7 @@ mod objects;
 mod access;
 mod alterations;
 mod backups;
+pub mod calls;
 mod clients;
 mod common;
 mod compactions;

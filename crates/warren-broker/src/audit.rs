@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tracing::info;
-use warren_proto::operate::Attempt;
+use warren_api::calls::Attempt;
 
 pub use self::actor::Actor;
 pub(crate) use self::client_errors::ClientErrors;

@@ -54,7 +54,7 @@ pub use warren_auth as auth;
 pub use warren_catalogue::AWAITS_BACKLOG;
 pub use warren_config::{BrokerConfig, FileRule, LinkLimits, Mechanisms, MemoryWatermark};
 pub use warren_proto::catalogue::AccessPatterns;
-pub use warren_proto::operate::{Taken, Tally};
 pub use warren_raft::blocking;
 pub use warren_store::simulation::{InjectedBug, is_bug_injected};
 pub use warren_types::RABBITMQ_VERSION;
+pub use warren_types::tally::{Taken, Tally};

@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Instant;
 
-use warren_proto::operate::{DiskCounts, ProcessStats};
+use warren_api::calls::{DiskCounts, ProcessStats};
 use warren_store::{StoreMetrics, simulation};
 
 /// The node's resource limits and its latest free disk space measurement, for listings.

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use warren_api::calls;
 use warren_broker::audit::Protocol;
 use warren_broker::auth::ClientAddress;
 use warren_broker::client::login::LoginError;
 use warren_broker::client::{Mode, Peer};
 use warren_config::CertificateNameSource;
-use warren_proto::operate;
 use warren_tls::server::{Certificate, TlsInfo};
 
 /// Whether a connection is within the node's connection limit.
@@ -116,14 +116,14 @@ impl WebSocketHandle {
 }
 
 /// Converts TLS parameters to the type that connection listings use.
-fn listed(tls: &TlsInfo) -> operate::TlsInfo {
-    let certificate = |peer: &Certificate| operate::PeerCertificate {
+fn listed(tls: &TlsInfo) -> calls::TlsInfo {
+    let certificate = |peer: &Certificate| calls::PeerCertificate {
         subject: peer.subject.distinguished_name(),
         issuer: peer.issuer.distinguished_name(),
         validity: peer.validity.clone(),
         serial_number: peer.serial_number.clone(),
     };
-    operate::TlsInfo {
+    calls::TlsInfo {
         protocol: tls.protocol.to_owned(),
         key_exchange: tls.key_exchange.clone(),
         cipher: tls.cipher.clone(),

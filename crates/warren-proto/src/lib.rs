@@ -25,6 +25,15 @@ pub mod stream {
     include!(concat!(env!("OUT_DIR"), "/warren.stream.v1.rs"));
 }
 
+/// The operator calls as release 0.4.0 encodes them, generated from `proto/operate_0_4.proto`. Only the broker's adapter
+/// for that release uses them.
+#[allow(missing_docs, clippy::all, clippy::pedantic, reason = "generated")]
+pub mod operate_0_4 {
+    pub use prost::Message as Encoding;
+
+    include!(concat!(env!("OUT_DIR"), "/warren.operate.previous.rs"));
+}
+
 pub use error::DecodeError;
 
 /// Generated from `proto/`. A package that imports another, or is imported, needs a module for its version.

@@ -6,8 +6,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
-use crate::UnixMillis;
+use crate::{UnixMillis, json};
 
 /// The maximum length of a group key, in bytes. A longer value is shortened, and ends with a hash of the whole value.
 pub const GROUP_KEY_MAX_BYTES: usize = 255;
@@ -75,7 +76,7 @@ impl fmt::Display for GroupBy {
 }
 
 /// A maximum number of deliveries per second, in millionths.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rate(pub NonZeroU64);
 
 impl Rate {
@@ -100,7 +101,8 @@ impl Rate {
 }
 
 /// The limits of one group.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GroupLimits {
     /// Maximum number of unacknowledged messages (`x-group-concurrency`). 0 means no limit.
     pub concurrency: u32,
@@ -122,7 +124,8 @@ pub struct Grouping {
 }
 
 /// Limits that an operator has set for one group. `None` leaves the queue's limit in effect.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GroupOverrides {
     /// Replaces [`GroupLimits::concurrency`].
     pub concurrency: Option<u32>,
@@ -133,7 +136,7 @@ pub struct GroupOverrides {
 }
 
 /// Whether a group's messages are being delivered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupState {
     /// The group's messages are delivered within its limits.
     #[default]
@@ -145,26 +148,42 @@ pub enum GroupState {
 }
 
 /// An operator's command to a queue. Groups are named by their key, which is empty for messages without a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueControl {
     /// Stop all deliveries.
     Pause,
     /// Undo [`Self::Pause`].
     Resume,
     /// Stop one group's deliveries. The group need not have any messages yet.
-    PauseGroup(Bytes),
+    PauseGroup(#[serde(with = "key")] Bytes),
     /// Restart a group that is paused or held.
-    ResumeGroup(Bytes),
+    ResumeGroup(#[serde(with = "key")] Bytes),
     /// Remove the group's ready messages, and those that wait for a retry.
-    PurgeGroup(Bytes),
+    PurgeGroup(#[serde(with = "key")] Bytes),
     /// Replace the group's overrides.
-    LimitGroup(Bytes, GroupOverrides),
+    LimitGroup(#[serde(with = "key")] Bytes, GroupOverrides),
     /// Remove the queue's scheduled messages.
     PurgeScheduled,
 }
 
+/// The JSON form of a group's key in a command. The leader stores the key, so it refuses one that is too long.
+mod key {
+    use bytes::Bytes;
+    use serde::de::{Deserializer, Error as _};
+
+    pub(super) use crate::json::serialize;
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
+        let key: Bytes = crate::json::deserialize(deserializer)?;
+        if key.len() > super::GROUP_KEY_MAX_BYTES {
+            return Err(D::Error::custom("the group key is too long"));
+        }
+        Ok(key)
+    }
+}
+
 /// An operator's action on a message that is scheduled or waits for a retry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduledAction {
     /// Remove the message.
     Delete,
@@ -173,7 +192,7 @@ pub enum ScheduledAction {
 }
 
 /// The order of a list of groups. The group with the highest value comes first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupOrder {
     /// By the number of ready messages.
     #[default]
@@ -185,24 +204,29 @@ pub enum GroupOrder {
 }
 
 /// Selects groups to list.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GroupQuery {
     /// The order of the result.
     pub order: GroupOrder,
     /// The maximum number of groups in the result.
     pub count: u32,
     /// Selects only the group with this key.
+    #[serde(with = "json")]
     pub key: Option<Bytes>,
     /// Selects only groups whose key starts with these bytes.
+    #[serde(with = "json")]
     pub prefix: Bytes,
     /// Selects only groups in this state.
     pub state: Option<GroupState>,
 }
 
 /// One group of a queue. A group exists while it has messages, is paused or held, or has overrides.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GroupInfo {
     /// The group's key, which is empty for messages without a key.
+    #[serde(with = "json")]
     pub key: Bytes,
     /// Whether the group's messages are being delivered.
     pub state: GroupState,
@@ -221,7 +245,8 @@ pub struct GroupInfo {
 }
 
 /// The result of a [`GroupQuery`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct GroupList {
     /// The `x-group-by` in effect, which a held group keeps from changing.
     pub group_by: String,

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
+use crate::json;
 use crate::parking::ParkCause;
 use crate::{Position, QueueId, UnixMillis};
 
@@ -119,13 +122,17 @@ impl Reasons {
 }
 
 /// The client or operator that removed a message. A name is empty if it is unknown or does not apply.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Actor {
     /// The user's name.
+    #[serde(with = "json")]
     pub user: Arc<str>,
     /// The consumer's tag.
+    #[serde(with = "json")]
     pub consumer: Arc<str>,
     /// The connection.
+    #[serde(with = "json")]
     pub connection: Option<Arc<ClientConnection>>,
     /// The purge that the actor is performing.
     pub operation: Option<Operation>,
@@ -146,18 +153,22 @@ impl From<&str> for Actor {
 }
 
 /// The connection of an [`Actor`]. A name is empty if it is unknown or does not apply.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
 pub struct ClientConnection {
     /// The name that the broker has given it.
+    #[serde(with = "json")]
     pub name: Arc<str>,
     /// The name that the client has given it, or else the protocol's client identifier.
+    #[serde(with = "json")]
     pub client_name: Arc<str>,
     /// The client's IP address.
+    #[serde(with = "json")]
     pub host: Arc<str>,
 }
 
 /// One purge, which may take several commands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Operation {
     /// Its ID.
     pub id: u64,

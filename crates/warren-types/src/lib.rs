@@ -13,6 +13,7 @@ pub mod groups;
 pub mod history;
 pub mod holdings;
 mod ids;
+pub mod json;
 pub mod link;
 pub mod log_format;
 mod message;
@@ -29,6 +30,7 @@ pub mod size;
 pub mod stream;
 pub mod syntax;
 pub mod table;
+pub mod tally;
 pub mod text;
 pub mod uri;
 

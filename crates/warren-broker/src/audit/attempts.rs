@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_proto::operate::Attempt;
+use warren_api::calls::Attempt;
 
 use super::Protocol;
 

@@ -31,8 +31,8 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio_util::task::AbortOnDropHandle;
+use warren_api::calls::{ChannelInfo, ConnectionInfo, SocketStats, TlsInfo};
 use warren_auth::ClientAddress;
-use warren_proto::operate::{ChannelInfo, ConnectionInfo, SocketStats, TlsInfo};
 use warren_types::link::LinkRequest;
 use warren_types::request::{Get, Publish, Reply, Request};
 use warren_types::{AckMode, AmqpError, ChannelNumber, QueueHost, ReplyCode, SubscriptionId};

@@ -11,9 +11,9 @@ use warren_types::{AmqpError, NodeId, QueueHost};
 
 use super::Cluster;
 
-/// Timeout for the node's response. It is longer than the time limit for one request to search or move
+/// Timeout for a leader's response. It is longer than the time limit for one request to search or move
 /// messages.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay between retries while a queue has no leader, and the maximum number of attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 const ATTEMPTS_MAX: u32 = 20;
@@ -38,37 +38,70 @@ pub enum AdminError {
     Unavailable(String),
 }
 
+/// Why a request to another node has no response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RequestError {
+    #[error(transparent)]
+    Rpc(#[from] RpcError),
+    #[error("invalid response: {0}")]
+    InvalidResponse(String),
+}
+
+impl RequestError {
+    /// Whether the node's release does not know the request, and so has not carried it out.
+    pub(crate) fn is_not_understood(&self) -> bool {
+        matches!(self, Self::Rpc(RpcError::Remote { error: CallError::NotUnderstood(_), .. }))
+    }
+}
+
 impl Cluster {
-    /// Sends a request to the node that serves a host's queues, or calls `local` if that is this node. A request that
-    /// may have been carried out is not retried.
+    /// Sends a request to the node that serves a host's queues, or calls `local` if that is this node.
     pub(crate) async fn ask_host<F: Future<Output = Reply>>(
         &self,
         host: QueueHost,
         question: &OperatorRequest,
         local: impl Fn() -> F,
     ) -> Result<Reply, AdminError> {
+        let reads_replica = || {
+            matches!(question, OperatorRequest::Unshipped(_))
+                || (matches!(
+                    question,
+                    OperatorRequest::Browse(_) | OperatorRequest::Find(_) | OperatorRequest::History(_)
+                ) && self.is_read_only())
+        };
+        let local = &local;
+        let attempt = move |node: NodeId| async move {
+            let reply = if node == self.node() {
+                local().await
+            } else {
+                self.exchange(node, question.encode(), LEADER_TIMEOUT).await?
+            };
+            Ok::<_, RequestError>((!matches!(reply, Reply::NotServed)).then_some(reply))
+        };
+        self.on_leader(host, reads_replica, attempt).await
+    }
+
+    /// Calls `attempt` with the node that serves a host's queues, until that node confirms that it does by responding.
+    /// A request that may have been carried out is not retried.
+    pub(crate) async fn on_leader<T, F: Future<Output = Result<Option<T>, RequestError>>>(
+        &self,
+        host: QueueHost,
+        reads_replica: impl Fn() -> bool,
+        attempt: impl Fn(NodeId) -> F,
+    ) -> Result<T, AdminError> {
         let period = self.serving_period();
         for _ in 0..ATTEMPTS_MAX {
             // In the next period, the queue's id may belong to another queue. Replicas are read while
             // the cluster does not serve.
-            let reads_replica = matches!(question, OperatorRequest::Unshipped(_))
-                || (matches!(
-                    question,
-                    OperatorRequest::Browse(_) | OperatorRequest::Find(_) | OperatorRequest::History(_)
-                ) && self.is_read_only());
-            if period.has_ended() && !reads_replica {
+            if period.has_ended() && !reads_replica() {
                 self.check_admitting()?;
                 break;
             }
             if let Some(node) = self.queue_leader(host) {
-                let reply = if node == self.node() {
-                    Ok(Some(local().await))
-                } else {
-                    self.call_remote(node, question.encode()).await
-                };
-                match reply? {
-                    Some(Reply::NotServed) | None => {}
-                    Some(reply) => return Ok(reply),
+                match attempt(node).await {
+                    Ok(Some(response)) => return Ok(response),
+                    Ok(None) | Err(RequestError::Rpc(RpcError::NotConnected(_))) => {}
+                    Err(error) => return Err(self.leader_failure(node, &error)),
                 }
             }
             tokio::time::sleep(RETRY_DELAY).await;
@@ -76,26 +109,17 @@ impl Cluster {
         Err(AdminError::Unavailable("the queue currently has no leader".to_owned()))
     }
 
-    /// Sends a request to another node and decodes the response. Returns `None` if the request was not sent.
-    async fn call_remote(&self, node: NodeId, question: Bytes) -> Result<Option<Reply>, AdminError> {
-        let name = || {
-            let catalogue = self.catalogue().read();
-            catalogue.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
-        };
-        let unavailable = |text: String| Err(AdminError::Unavailable(text));
-        match self.peers().call(node, warren_rpc::BROKER, 0, question, RESPONSE_TIMEOUT).await {
-            Ok(bytes) => match Reply::decode(&bytes) {
-                Ok(reply) => Ok(Some(reply)),
-                Err(error) => unavailable(format!("invalid response from node '{}': {error}", name())),
-            },
-            Err(RpcError::NotConnected(_)) => Ok(None),
-            Err(RpcError::Remote { error: CallError::NotUnderstood(_), .. }) => unavailable(format!(
-                "node '{0}', which serves the queue, runs an older release that does not support this; \
-                 upgrade node '{0}'",
-                name()
-            )),
-            Err(error) => unavailable(format!("request to the queue's node '{}' failed: {error}", name())),
-        }
+    fn leader_failure(&self, node: NodeId, error: &RequestError) -> AdminError {
+        let name =
+            self.catalogue().read().node(node).map_or_else(|| node.to_string(), |node| node.name.clone());
+        AdminError::Unavailable(if error.is_not_understood() {
+            format!(
+                "node '{name}', which serves the queue, runs an older release that does not support this; \
+                 upgrade node '{name}'"
+            )
+        } else {
+            format!("request to the queue's node '{name}' failed: {error}")
+        })
     }
 
     /// Waits until no node can route with an older catalogue than this node's, because each has caught up, has exited
@@ -144,39 +168,47 @@ impl Cluster {
         question: &OperatorRequest,
         deadline: Duration,
     ) -> Vec<(NodeId, Reply)> {
-        let nodes: Vec<NodeId> = self
-            .peers()
-            .table()
-            .iter()
-            .filter(|(_, peer)| peer.is_connected())
-            .map(|(node, _)| *node)
-            .collect();
         let payload = question.encode();
-        let asked = nodes.into_iter().map(|node| {
+        let asked = self.connected_nodes().into_iter().map(|node| {
             let asking = self.request_node(node, payload.clone(), deadline);
             async move { asking.await.map(|reply| (node, reply)) }
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// Sends an encoded request to one other node.
+    /// The other nodes that this node is connected to.
+    pub(crate) fn connected_nodes(&self) -> Vec<NodeId> {
+        self.peers().table().iter().filter(|(_, peer)| peer.is_connected()).map(|(node, _)| *node).collect()
+    }
+
+    /// Sends an encoded [`OperatorRequest`] to one other node.
     pub(crate) async fn request_node(
         &self,
         node: NodeId,
         question: Bytes,
         deadline: Duration,
     ) -> Option<Reply> {
-        let reply = self.peers().call(node, warren_rpc::BROKER, 0, question, deadline).await;
-        match reply.map(|bytes| Reply::decode(&bytes)) {
-            Ok(Ok(reply)) => Some(reply),
-            Ok(Err(error)) => {
-                tracing::debug!(node = %self.peers().name_of(node), %error, "failed to decode a response");
-                None
-            }
-            Err(error) => {
-                tracing::debug!(%error, "request to another node failed");
-                None
-            }
-        }
+        let reply = self.exchange(node, question, deadline).await;
+        reply.inspect_err(|error| tracing::debug!(%error, "request to another node failed")).ok()
+    }
+
+    async fn exchange(
+        &self,
+        node: NodeId,
+        question: Bytes,
+        deadline: Duration,
+    ) -> Result<Reply, RequestError> {
+        let reply = self.send_request(node, question, deadline).await?;
+        Reply::decode(&reply).map_err(|error| RequestError::InvalidResponse(error.to_string()))
+    }
+
+    /// Sends a request of any encoding to another node's broker.
+    pub(crate) async fn send_request(
+        &self,
+        node: NodeId,
+        payload: Bytes,
+        deadline: Duration,
+    ) -> Result<Bytes, RequestError> {
+        Ok(self.peers().call(node, warren_rpc::BROKER, 0, payload, deadline).await?)
     }
 }

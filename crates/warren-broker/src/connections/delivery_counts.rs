@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use warren_api::calls::ChannelCounts;
 use warren_catalogue::QueueKind;
-use warren_proto::operate::ChannelCounts;
 
 /// The name of AMQP 0-9-1 in metrics.
 pub(crate) const AMQP_091: &str = "amqp091";

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use warren_proto::operate::{ChannelCounts, ExchangeFlow};
+use warren_api::calls::{ChannelCounts, ExchangeFlow};
 
 use super::window::Window;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use warren_proto::operate::Traffic;
+use warren_api::calls::Traffic;
 
 use super::sizes::Sizes;
 use super::traffic::Counters;

@@ -8,7 +8,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use warren_proto::operate::{ChannelCounts, ChannelInfo, ClientCounts, ConnectionInfo, Traffic, VhostFlow};
+use warren_api::calls::{ChannelCounts, ChannelInfo, ConnectionInfo, Traffic, VhostFlow};
+use warren_proto::operate::ClientCounts;
 use warren_types::connection::{Delivery, UNWRITTEN_MAX_BYTES};
 use warren_types::{
     AmqpError, ConnectionId, PublishToken, QueueHost, QueueId, SessionPublish, SubscriptionId,
@@ -244,7 +245,7 @@ pub(crate) fn test_entry() -> ClientEntry {
         frame_max: 0,
         channel_max: 0,
         mechanism: String::new(),
-        socket_stats: warren_proto::operate::SocketStats::default(),
+        socket_stats: warren_api::calls::SocketStats::default(),
         client_properties: warren_types::FieldTable::default(),
         node: warren_types::NodeId(1),
         open: Vec::new(),

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use warren_proto::operate::SocketStats;
+use warren_api::calls::SocketStats;
 
 use super::window::Window;
 

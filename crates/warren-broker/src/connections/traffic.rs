@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use warren_proto::operate::{Flow, Traffic};
+use warren_api::calls::{Flow, Traffic};
 
 use super::sizes::SizeCounters;
 use super::window::Window;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use warren_api::calls::UnroutableRoute;
 use warren_catalogue::Catalogue;
 use warren_catalogue::routing::{RouteInput, RouteSet};
 use warren_message::Properties;
 use warren_proto::catalogue::ExchangeKind;
-use warren_proto::operate::UnroutableRoute;
 use warren_types::request::is_reply_queue;
 use warren_types::{AMQPValue, Message, QueueHost};
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use warren_proto::operate::{ChannelCounts, SocketStats, VhostFlow};
+use warren_api::calls::{ChannelCounts, SocketStats, VhostFlow};
 use warren_raft::CatalogueHandle;
 
 use super::meters::{Meter, Meters};

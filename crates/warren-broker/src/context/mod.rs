@@ -24,10 +24,11 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use warren_api::calls::ProcessStats;
 use warren_auth::Login;
 use warren_catalogue::{Applied, ExchangeRecord, Hashing};
 use warren_proto::catalogue::{Command, Deletion, Precondition, VhostMetadata};
-use warren_proto::operate::{OperatorRequest, ProcessStats, Reply};
+use warren_proto::operate::{OperatorRequest, Reply};
 use warren_store::simulation::{self, InjectedBug};
 use warren_types::{
     AmqpError, GroupId, NodeId, QueueHost, QueueId, QueueSpec, ReplyCode, ShardId, SubscriptionId,
@@ -212,7 +213,7 @@ impl Broker {
         request: OperatorRequest,
     ) -> BoxFuture<'a, Result<Reply, AdminError>> {
         Box::pin(async move {
-            let local = || requests::handle_request(&self.sessions, &self.quotas, request.clone());
+            let local = || requests::handle_request(&self.sessions, request.clone());
             self.ask_host(spec.host, &request, local).await
         })
     }

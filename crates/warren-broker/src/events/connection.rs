@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use warren_proto::operate::{ConnectionInfo, ConsumerInfo};
+use warren_api::calls::{ConnectionInfo, ConsumerInfo};
 use warren_types::{AMQPValue, ConnectionId};
 
 use super::event::{Event, array};

@@ -10,9 +10,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::debug;
+use warren_api::calls::ConnectionInfo;
 use warren_catalogue::quota::{QuotaMachine, ROUND, Ticket};
 use warren_proto::catalogue::VhostLimits;
-use warren_proto::operate::{ConnectionInfo, QuotaRound};
+use warren_proto::operate::QuotaRound;
 use warren_types::{NodeId, QueueId};
 
 use crate::cluster::Cluster;

@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use warren_api::calls::{Release, Released, Removal, RemoveMessage};
 use warren_catalogue::is_internal;
 use warren_message::Matcher;
-use warren_proto::operate::{Browse, Browsed, BrowsedMessage, MessageState, Released, Removal, Taken};
+use warren_proto::operate::{Browse, Browsed, BrowsedMessage, MessageState};
 use warren_proto::shard::StoredMessage;
 use warren_queue::{BacklogState, MessageStatus};
 use warren_types::history::{Cause, RemovalReason};
-use warren_types::{QueueHost, QueueId, UnixMillis};
+use warren_types::{QueueHost, UnixMillis};
 
 use super::scan::{CHUNK_MESSAGES, Inspector, MessageSource, Scan, ScannedMessage, WorkLimit, search};
 use super::stored::ReplicaSource;
@@ -23,13 +24,8 @@ pub(super) const WORK_LIMIT: WorkLimit =
 /// Maximum total body size of a response.
 pub(super) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-pub(super) async fn release(
-    sessions: &Arc<Sessions>,
-    queue: QueueId,
-    snapshot: u64,
-    migration: u64,
-    taken: Option<Taken>,
-) -> Option<Released> {
+pub(crate) async fn release(sessions: &Arc<Sessions>, request: Release) -> Option<Released> {
+    let Release { queue, snapshot, migration, taken } = request;
     let inspector = Inspector::new(sessions, queue)?;
     let state = inspector.release(snapshot).await?;
     let Uncommitted { result: tally, committed } =
@@ -134,12 +130,8 @@ pub(super) fn to_browsed(found: ScannedMessage, place: MessageStatus, body_max: 
     BrowsedMessage { number: found.number, state, redelivered, message, body_bytes, due_at: None }
 }
 
-pub(super) async fn remove(
-    sessions: &Arc<Sessions>,
-    queue: QueueId,
-    number: u64,
-    user: &str,
-) -> Option<Removal> {
+pub(crate) async fn remove(sessions: &Arc<Sessions>, request: RemoveMessage) -> Option<Removal> {
+    let (queue, number, user) = (request.queue, request.number, request.user.as_str());
     let mut scan = Scan::begin(Inspector::new(sessions, queue)?, number, WORK_LIMIT).await?;
     let found = scan.read(1).await?.into_iter().find(|found| found.number == number);
     let Some(ScannedMessage { stored, .. }) = found else { return Some(Removal::Gone) };

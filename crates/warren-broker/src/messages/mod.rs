@@ -1,11 +1,11 @@
 //! Operations on the messages of a queue that this node leads: browse, search, delete and move.
 
-mod browse;
-mod control;
+pub(crate) mod browse;
+pub(crate) mod control;
 mod find;
 pub(crate) mod history;
 pub(crate) mod requests;
 mod scan;
 mod stored;
 mod throttle;
-mod transfer;
+pub(crate) mod transfer;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use warren_api::calls::{Move, MoveTo, Moved};
 use warren_catalogue::quota::{ROUND, Space};
 use warren_message::scheduling::{DELIVERY_TIME, delivery_time};
 use warren_message::{Lineage, Matcher, restore_dead_lettered, with_header};
-use warren_proto::operate::{Move, MoveTo, Moved};
 use warren_proto::shard::StoredMessage;
 use warren_queue::MessageStatus;
 use warren_types::history::{Cause, RemovalReason};
@@ -37,9 +37,18 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long one batch waits for the usage of a virtual host with `max-bytes` to be measured.
 const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Moves messages. The move completes even if the caller stops waiting.
+pub(crate) async fn move_messages(
+    sessions: &Arc<Sessions>,
+    quotas: &Arc<Quotas>,
+    request: Move,
+) -> Option<Moved> {
+    sessions.cluster.spawn_serving(run(Arc::clone(sessions), Arc::clone(quotas), request))?.await.ok()?
+}
+
 /// Moves as many of the requested messages as the work limit allows. Returns `None` if this node does not
 /// serve the queue.
-pub(super) async fn run(sessions: Arc<Sessions>, quotas: Arc<Quotas>, moving: Move) -> Option<Moved> {
+async fn run(sessions: Arc<Sessions>, quotas: Arc<Quotas>, moving: Move) -> Option<Moved> {
     let vhost = sessions.cluster.catalogue().read().queue_by_id(moving.queue)?.vhost.clone();
     let inspector = Inspector::new(&sessions, moving.queue)?;
     let mut wanted: BTreeSet<u64> = moving.numbers.iter().copied().collect();

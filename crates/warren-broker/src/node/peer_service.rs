@@ -16,6 +16,7 @@ use warren_types::{NodeId, QueueHost};
 
 use crate::context::Broker;
 use crate::mailbox::Mailbox;
+use crate::operator::calls;
 use crate::operator::node_requests::handle_request;
 use crate::queues::hosts::{HostHandle, HostInput, ResponseSender};
 use crate::session::link::notify_closed;
@@ -47,6 +48,12 @@ impl SessionService for RemoteSessions {
             return response;
         }
         if let Some(response) = crate::cluster::trust::respond(&broker, from, &question) {
+            return response;
+        }
+        if let Some(response) = calls::table::respond(&broker, &question).await {
+            return response;
+        }
+        if let Some(response) = calls::release_0_4::respond(&broker, &question).await {
             return response;
         }
         let question = OperatorRequest::decode(&question)

@@ -31,9 +31,9 @@ use async_trait::async_trait;
 use warren_types::groups::GroupBy;
 use warren_types::{FieldTable, NodeId, QueueSpec, ShardId};
 
+pub use warren_api::calls::{Attempt, NodeStatus, ProcessStats, ReplicaLag};
 pub use warren_catalogue::{Pattern, RESTORED_AS, SHARD_COUNT_MAX, desired_arguments};
 pub use warren_message::to_table as properties_table;
-pub use warren_proto::operate::{Attempt, NodeStatus, ProcessStats, ReplicaLag};
 pub use warren_proto::session::{Detail, QueueCounters};
 
 pub use self::alterations::{AlterQueue, Alteration, Alterations, OLD_DECLARATIONS_MAX, OldDeclaration};

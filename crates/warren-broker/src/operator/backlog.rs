@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
+use warren_api::calls::{Release, Released};
 use warren_catalogue::{queue_settings, settings_under_policy};
 use warren_proto::catalogue::{BindingRecord, ExchangeRecord};
-use warren_proto::operate::{OperatorRequest, Released, Reply, Taken, Tally};
+use warren_types::tally::{Taken, Tally};
 use warren_types::{Message, QueueSettings, QueueSpec, SessionPublish};
 
 use super::admin::AdminError;
+use super::calls::call_leader;
 use crate::connections::registry::Outcome;
 use crate::context::Broker;
 use crate::publishing::publisher::InternalPublisher;
@@ -110,11 +112,8 @@ impl BacklogQueue {
 
     async fn request(&self, snapshot: u64, taken: Option<Taken>) -> Result<Released, AdminError> {
         let spec = self.spec()?;
-        let request = OperatorRequest::Release { queue: spec.id, snapshot, migration: self.migration, taken };
-        match self.broker.ask_server(&spec, request).await? {
-            Reply::Released(released) => Ok(released),
-            other => Err(AdminError::Unavailable(format!("unexpected response: {other:?}"))),
-        }
+        let request = Release { queue: spec.id, snapshot, migration: self.migration, taken };
+        call_leader(&self.broker, spec.host, &request).await
     }
 
     /// Returns whether a resource alarm blocks publishers to the queue. If so, the caller should not send

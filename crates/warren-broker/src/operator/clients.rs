@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use warren_api::calls::{
+    ChannelCounts, CloseConnection, CloseConnections, ConnectionFilter, Flow, GetFlow, ListConnections,
+    Traffic,
+};
 use warren_catalogue::QueueKind;
 use warren_message::{from_table, to_table};
-use warren_proto::operate::{ChannelCounts, ConnectionFilter, Flow, OperatorRequest, Reply, Traffic};
 use warren_proto::session::{SessionRequest, SessionResponse};
 use warren_types::request::{Publish, ReturnReason};
 use warren_types::{
@@ -17,12 +20,11 @@ use warren_types::{
 
 use super::Operator;
 use super::admin::{AdminError, AfterGet, Clients, ConnectionInfo, FetchedMessageInfo, PublishInfo, Usage};
-use super::node_requests::{close, close_all, list};
+use super::node_requests::{close, list};
 use super::trace::{TracedAction, is_traced, send_trace};
 use crate::client::caller::{Caller, locked};
 use crate::client::publishing::publisher::Publisher;
 use crate::client::publishing::router::Route;
-use crate::cluster::requests::NODE_TIMEOUT;
 use crate::connections::delivery_counts::AMQP_091;
 use crate::connections::registry::Outcome;
 use crate::context::Broker;
@@ -55,37 +57,7 @@ impl Clients for Operator {
     }
 
     async fn flow(&self) -> Flow {
-        let own = self.local_traffic();
-        let others = self.broker.broadcast_request(&OperatorRequest::Flow, NODE_TIMEOUT).await;
-        let others = others.into_iter().filter_map(|(_, reply)| match reply {
-            Reply::Flow(flow) => Some(flow),
-            Reply::Connections(_)
-            | Reply::Counts(_)
-            | Reply::Closed(_)
-            | Reply::GuardedClaims { .. }
-            | Reply::OldPasswordUses(_)
-            | Reply::Revision(_)
-            | Reply::ProcessStats(_)
-            | Reply::Attempts(_)
-            | Reply::Browsed(_)
-            | Reply::Found(_)
-            | Reply::Removed(_)
-            | Reply::Moved(_)
-            | Reply::History(_)
-            | Reply::Released(_)
-            | Reply::NotServed
-            | Reply::Links(_)
-            | Reply::NodeStatus(_)
-            | Reply::Controlled { .. }
-            | Reply::Groups(_)
-            | Reply::Refused(_)
-            | Reply::Unshipped(_)
-            | Reply::Vhosts(_)
-            | Reply::Quotas(_)
-            | Reply::Compacted { .. }
-            | Reply::Exchanges(_) => None,
-        });
-        others.fold(own, |sum, one| Flow {
+        self.call_all(GetFlow {}).await.into_iter().fold(Flow::default(), |sum, (_, one)| Flow {
             total: sum.total.saturating_add(one.total),
             recent: sum.recent.saturating_add(one.recent),
             recent_ms: sum.recent_ms.max(one.recent_ms),
@@ -96,9 +68,8 @@ impl Clients for Operator {
         if close(&self.broker, name, reason) {
             return true;
         }
-        let question = OperatorRequest::Close { name: name.to_owned(), reason: reason.to_owned() };
-        let replies = self.broker.broadcast_request(&question, NODE_TIMEOUT).await;
-        replies.iter().any(|(_, reply)| *reply == Reply::Closed(true))
+        let request = CloseConnection { name: name.to_owned(), reason: reason.to_owned() };
+        self.call_all(request).await.iter().any(|(_, is_found)| *is_found)
     }
 
     async fn get_messages(
@@ -212,18 +183,8 @@ impl Clients for Operator {
 
 impl Operator {
     async fn list_connections(&self, detailed: bool, queues: &[QueueId]) -> Vec<ConnectionInfo> {
-        let question = OperatorRequest::List { detailed, queues: queues.to_vec() };
-        let (mut all, others) = futures_util::future::join(
-            list(&self.broker, detailed, queues),
-            self.broker.broadcast_request(&question, NODE_TIMEOUT),
-        )
-        .await;
-        for (_, reply) in others {
-            if let Reply::Connections(connections) = reply {
-                all.extend(connections);
-            }
-        }
-        all
+        let responses = self.call_all(ListConnections { detailed, queues: queues.to_vec() }).await;
+        responses.into_iter().flat_map(|(_, connections)| connections).collect()
     }
 
     /// Closes the connections of a deleted virtual host or user. A node that does not respond keeps its connections,
@@ -233,10 +194,7 @@ impl Operator {
             ConnectionFilter::Vhost(vhost) => format!("vhost '{vhost}' is deleted"),
             ConnectionFilter::User(user) => format!("user '{user}' is deleted"),
         };
-        close_all(&self.broker, &whose, &reason);
-        self.broker
-            .broadcast_request(&OperatorRequest::CloseAll { filter: whose, reason }, NODE_TIMEOUT)
-            .await;
+        self.call_all(CloseConnections { filter: whose, reason }).await;
     }
 
     async fn finish_get(&self, spec: &QueueSpec, positions: Vec<Position>, after: AfterGet) {

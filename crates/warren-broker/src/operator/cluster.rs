@@ -1,11 +1,10 @@
 //! Describes the cluster's nodes and shards for operators.
 
 use std::collections::{HashMap, HashSet};
-use std::time::Duration;
 
+use warren_api::calls::{NodeStatus, ReplicaLag};
 use warren_catalogue::Duty;
 use warren_proto::catalogue::NodeState;
-use warren_proto::operate::{NodeStatus, OperatorRequest, ReplicaLag, Reply};
 use warren_raft::GroupStatus;
 use warren_types::{GroupId, NodeId, ShardId};
 
@@ -13,10 +12,6 @@ use super::admin::{NodeInfo, ShardInfo};
 use crate::connections::unroutable::is_still_broken;
 use crate::context::Broker;
 use crate::limits::troubles;
-
-/// Timeout for another node's status. It is short because operators need the shard list most when a node is
-/// stalled.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lists the cluster's nodes, as seen by this node.
 pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
@@ -164,17 +159,6 @@ pub(crate) fn local_status(broker: &Broker) -> NodeStatus {
         .retain(|route| is_still_broken(&broker.catalogue().read(), route, &|host| broker.serves(host)));
     let protocols = broker.listener_protocols.lock().clone();
     NodeStatus { protocols, lags, refuses_clients, findings, unroutable }
-}
-
-/// The status of every node that responds, including this one.
-pub(super) async fn statuses(broker: &Broker) -> HashMap<NodeId, NodeStatus> {
-    let mut statuses = HashMap::from([(broker.node(), local_status(broker))]);
-    for (node, reply) in broker.broadcast_request(&OperatorRequest::NodeStatus, STATUS_TIMEOUT).await {
-        if let Reply::NodeStatus(status) = reply {
-            statuses.insert(node, status);
-        }
-    }
-    statuses
 }
 
 fn metadata_voters(broker: &Broker) -> HashSet<NodeId> {

@@ -4,17 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
-use warren_proto::operate::{OperatorRequest, Reply};
+use warren_api::calls::{GetExchangeFlows, GetVhostFlows};
 use warren_queue::MoveReason;
 use warren_types::QueueHost;
 
 use super::Operator;
 use super::admin::{ExchangeFlow, Metrics, NodeMetrics, QuotaStatus, VhostFlow};
-use super::node_requests::{exchanges, vhosts};
-use crate::cluster::requests::NODE_TIMEOUT;
-
-/// Tools list virtual hosts before most operations, so a stalled node must not delay that for long.
-const VHOSTS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+use super::node_requests::exchanges;
 
 #[async_trait]
 impl Metrics for Operator {
@@ -53,13 +49,9 @@ impl Metrics for Operator {
     }
 
     async fn exchange_flows(&self) -> Vec<ExchangeFlow> {
-        let others = self.broker.broadcast_request(&OperatorRequest::Exchanges, NODE_TIMEOUT).await;
-        let others = others.into_iter().filter_map(|(_, reply)| match reply {
-            Reply::Exchanges(exchanges) => Some(exchanges),
-            _ => None,
-        });
+        let responses = self.call_all(GetExchangeFlows {}).await;
         let mut sums: BTreeMap<(String, String), ExchangeFlow> = BTreeMap::new();
-        for flow in exchanges(&self.broker).into_iter().chain(others.flatten()) {
+        for flow in responses.into_iter().flat_map(|(_, flows)| flows) {
             let sum = sums.entry((flow.vhost.clone(), flow.name.clone())).or_default();
             *sum = ExchangeFlow {
                 publish_in: sum.publish_in + flow.publish_in,
@@ -77,13 +69,7 @@ impl Metrics for Operator {
     }
 
     async fn vhost_flows(&self) -> Vec<VhostFlow> {
-        let mut flows = vhosts(&self.broker);
-        for (_, reply) in self.broker.broadcast_request(&OperatorRequest::Vhosts, VHOSTS_TIMEOUT).await {
-            if let Reply::Vhosts(more) = reply {
-                flows.extend(more);
-            }
-        }
-        flows
+        self.call_all(GetVhostFlows {}).await.into_iter().flat_map(|(_, flows)| flows).collect()
     }
 
     fn quotas(&self) -> Vec<QuotaStatus> {

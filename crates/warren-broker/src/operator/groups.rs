@@ -6,15 +6,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::time::Instant;
+use warren_api::calls::{ActOnScheduled, ControlQueue, ListGroups, Refusal, Removal};
 use warren_catalogue::{Catalogue, is_stream};
-use warren_proto::operate::{OperatorRequest, Refusal, Removal, Reply};
 use warren_types::groups::{GroupBy, GroupList, GroupQuery, GroupState, QueueControl, ScheduledAction};
 use warren_types::{AmqpError, QueueId, QueueSpec, ReplyCode, history};
 
 use super::Operator;
 use super::admin::{AdminError, Groups};
+use super::calls::{Call, call_leader};
 use super::clients::check_not_locked;
-use super::messages::{check_id, unexpected};
+use super::messages::check_id;
 use crate::audit::Actor;
 use crate::context::saved_purges::PurgeScope;
 use crate::messages::history::Purge;
@@ -100,12 +101,10 @@ impl Groups for Operator {
     ) -> Result<(), AdminError> {
         let spec = self.find_accessible(vhost, queue)?;
         check_id(&spec, id)?;
-        let request =
-            OperatorRequest::ActOnScheduled { queue: spec.id, number, action, user: Actor::current_user() };
+        let request = ActOnScheduled { queue: spec.id, number, action, user: Actor::current_user() };
         match self.ask_leader(&spec, request).await? {
-            Reply::Removed(Removal::Done) => Ok(()),
-            Reply::Removed(Removal::Held | Removal::Gone) => Err(AdminError::NotFound),
-            other => Err(unexpected(&other)),
+            Removal::Done => Ok(()),
+            Removal::Held | Removal::Gone => Err(AdminError::NotFound),
         }
     }
 }
@@ -136,10 +135,10 @@ impl Operator {
         }
         // A queue with a held group keeps its groups after their policy is gone.
         let query = GroupQuery { state: Some(GroupState::Held), ..GroupQuery::default() };
-        let request = OperatorRequest::Groups { queue: spec.id, query };
+        let request = ListGroups { queue: spec.id, query };
         let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let reply = self.broker.ask_server(spec, request.clone()).await?;
+            let reply = call_leader(&self.broker, spec.host, &request).await?;
             match held_group_by(reply) {
                 Ok(Some(by)) => return Ok(by),
                 Ok(None) => break,
@@ -155,10 +154,7 @@ impl Operator {
     }
 
     async fn list_groups(&self, spec: &QueueSpec, query: GroupQuery) -> Result<GroupList, AdminError> {
-        match self.ask_leader(spec, OperatorRequest::Groups { queue: spec.id, query }).await? {
-            Reply::Groups(list) => Ok(list),
-            other => Err(unexpected(&other)),
-        }
+        self.ask_leader(spec, ListGroups { queue: spec.id, query }).await
     }
 
     /// Returns the number of a group's messages that a purge would remove, or `None` while the leader is still
@@ -181,19 +177,23 @@ impl Operator {
         control: QueueControl,
         user: history::Actor,
     ) -> Result<(u64, bool), AdminError> {
-        match self.ask_leader(spec, OperatorRequest::Control { queue: spec.id, control, user }).await? {
-            Reply::Controlled { purged, has_more } => Ok((purged, has_more)),
-            other => Err(unexpected(&other)),
-        }
+        let done = self.ask_leader(spec, ControlQueue { queue: spec.id, control, user }).await?;
+        Ok((done.purged, done.has_more))
     }
 
     /// Sends a request that this node's catalogue allows. The leader may still refuse it for a moment, because it
     /// is loading the queue or has not applied a catalogue change yet, so a refusal is retried.
-    async fn ask_leader(&self, spec: &QueueSpec, request: OperatorRequest) -> Result<Reply, AdminError> {
+    async fn ask_leader<T, C: Call<Response = Result<T, Refusal>>>(
+        &self,
+        spec: &QueueSpec,
+        request: C,
+    ) -> Result<T, AdminError> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let reply = self.broker.ask_server(spec, request.clone()).await?;
-            let Reply::Refused(refusal) = reply else { return Ok(reply) };
+            let refusal = match call_leader(&self.broker, spec.host, &request).await? {
+                Ok(response) => return Ok(response),
+                Err(refusal) => refusal,
+            };
             if matches!(refusal, Refusal::NoQueue | Refusal::Stream) || Instant::now() >= deadline {
                 return Err(refusal_error(spec, refusal));
             }
@@ -208,10 +208,10 @@ pub(super) fn group_by(catalogue: &Catalogue, spec: &QueueSpec) -> Option<GroupB
 }
 
 /// Returns the grouping that a listing of held groups shows, or a refusal that the caller should retry.
-fn held_group_by(reply: Reply) -> Result<Option<GroupBy>, Refusal> {
+fn held_group_by(reply: Result<GroupList, Refusal>) -> Result<Option<GroupBy>, Refusal> {
     match reply {
-        Reply::Groups(list) if list.matching > 0 => Ok(list.group_by.parse().ok()),
-        Reply::Refused(Refusal::Loading) => Err(Refusal::Loading),
+        Ok(list) if list.matching > 0 => Ok(list.group_by.parse().ok()),
+        Err(Refusal::Loading) => Err(Refusal::Loading),
         _ => Ok(None),
     }
 }
@@ -248,15 +248,11 @@ mod tests {
     #[test]
     fn a_queue_that_is_loading_may_have_a_held_group() {
         let list = |matching| {
-            Reply::Groups(GroupList {
-                group_by: "header:tenant".to_owned(),
-                matching,
-                ..GroupList::default()
-            })
+            Ok(GroupList { group_by: "header:tenant".to_owned(), matching, ..GroupList::default() })
         };
         assert_eq!(held_group_by(list(1)), Ok(Some(GroupBy::Header("tenant".into()))));
         assert_eq!(held_group_by(list(0)), Ok(None));
-        assert_eq!(held_group_by(Reply::Refused(Refusal::NotGrouped)), Ok(None));
-        assert_eq!(held_group_by(Reply::Refused(Refusal::Loading)), Err(Refusal::Loading));
+        assert_eq!(held_group_by(Err(Refusal::NotGrouped)), Ok(None));
+        assert_eq!(held_group_by(Err(Refusal::Loading)), Err(Refusal::Loading));
     }
 }

@@ -2,13 +2,12 @@
 
 use async_trait::async_trait;
 use tokio::sync::watch;
+use warren_api::calls::GetLinkReports;
 use warren_proto::catalogue::Command;
-use warren_proto::operate::{OperatorRequest, Reply};
 use warren_types::{NodeId, QueueHost, QueueId, QueueSettings, QueueSpec};
 
 use super::Operator;
 use super::admin::{AdminError, LinkReporter, Links, PlannedQueue, PolicyInfo};
-use crate::cluster::requests::NODE_TIMEOUT;
 
 #[async_trait]
 impl Links for Operator {
@@ -67,11 +66,6 @@ impl Links for Operator {
     }
 
     async fn link_reports(&self) -> Vec<(NodeId, Vec<String>)> {
-        let others = self.broker.broadcast_request(&OperatorRequest::Links, NODE_TIMEOUT).await;
-        let others = others.into_iter().filter_map(|(node, reply)| match reply {
-            Reply::Links(reports) => Some((node, reports)),
-            _ => None,
-        });
-        std::iter::once((self.broker.node(), self.local_link_reports())).chain(others).collect()
+        self.call_all(GetLinkReports {}).await
     }
 }

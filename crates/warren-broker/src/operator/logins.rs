@@ -44,7 +44,7 @@ impl Logins for Operator {
     }
 
     async fn old_passwords(&self) -> Vec<OldPasswordInfo> {
-        passwords::list(&self.broker).await
+        passwords::list(self).await
     }
 
     fn accepts_internal_users(&self, is_loopback: bool) -> bool {

@@ -1,14 +1,16 @@
 //! Implements [`Messages`] by querying the node that serves the queue.
 
 use async_trait::async_trait;
+use warren_api::calls::{Move, RemoveMessage};
 use warren_catalogue::{Access, Destination, Resource};
-use warren_proto::operate::{Move, OperatorRequest, Reply};
+use warren_proto::operate::{OperatorRequest, Reply};
 use warren_types::{FieldTable, QueueId, QueueSpec};
 
 use super::Operator;
 use super::admin::{
     AdminError, BindingInfo, Browse, Browsed, Messages, MoveRequest, MoveTo, Moved, Removal, RouteInfo,
 };
+use super::calls::call_leader;
 use super::clients::check_not_locked;
 use crate::access::{Principal, resource_check};
 use crate::audit::Actor;
@@ -47,17 +49,8 @@ impl Messages for Operator {
         check_not_internal(vhost, queue)?;
         self.broker.check_admitting()?;
         stream::refuse("deleting a message", &spec)?;
-        match self
-            .broker
-            .ask_server(
-                &spec,
-                OperatorRequest::Remove { queue: spec.id, number, user: Actor::current_user() },
-            )
-            .await?
-        {
-            Reply::Removed(removal) => Ok(removal),
-            other => Err(unexpected(&other)),
-        }
+        let request = RemoveMessage { queue: spec.id, number, user: Actor::current_user() };
+        call_leader(&self.broker, spec.host, &request).await
     }
 
     async fn move_messages(
@@ -90,15 +83,12 @@ impl Messages for Operator {
             to,
             user: Actor::current_user(),
         };
-        match self.broker.ask_server(&spec, OperatorRequest::Move(moving)).await? {
+        match call_leader(&self.broker, spec.host, &moving).await? {
             // A request that has made progress reports it. The caller's next request then gets this error.
-            Reply::Moved(Moved { moved: 0, reached_max_bytes: Some(max), .. }) => {
-                Err(AdminError::Unavailable(format!(
-                    "the next message would exceed vhost limit max-bytes ({max})"
-                )))
-            }
-            Reply::Moved(moved) => Ok(moved),
-            other => Err(unexpected(&other)),
+            Moved { moved: 0, reached_max_bytes: Some(max), .. } => Err(AdminError::Unavailable(format!(
+                "the next message would exceed vhost limit max-bytes ({max})"
+            ))),
+            moved => Ok(moved),
         }
     }
 

@@ -4,6 +4,7 @@ pub mod admin;
 mod alterations;
 mod backlog;
 mod backups;
+pub(crate) mod calls;
 mod census;
 mod clients;
 pub(crate) mod cluster;

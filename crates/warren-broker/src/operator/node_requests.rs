@@ -1,19 +1,15 @@
-//! Requests between nodes, other than replication and sessions. They query a node's connections, counters and
-//! statistics, or wait until it has applied a catalogue change. Each node reports only its own state, and the
-//! requesting node combines the responses.
+//! Answers other nodes' Protobuf requests, and implements the operator calls about this node's clients.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use warren_proto::operate::{
-    Attempt, ConnectionFilter, ConnectionInfo, ExchangeFlow, OperatorRequest, ProcessStats, Reply, VhostFlow,
-};
+use warren_api::calls::{Attempt, ConnectionFilter, ConnectionInfo, ExchangeFlow, GetAttempts, VhostFlow};
+use warren_proto::operate::{OperatorRequest, Reply};
 use warren_types::{AmqpError, NodeId, QueueHost, QueueId, ReplyCode};
 
-use super::admin::AdminError;
-use crate::cluster::requests::{CATALOGUE_SYNC_TIMEOUT, NODE_TIMEOUT};
+use crate::cluster::requests::CATALOGUE_SYNC_TIMEOUT;
 use crate::connections::claims::ClaimResponses;
 use crate::connections::registry::ClientEvent;
 use crate::context::{Broker, quota_rounds};
@@ -26,14 +22,7 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Answers a request from another node or from this one.
 pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -> Reply {
     match question {
-        OperatorRequest::List { detailed, queues } => {
-            Reply::Connections(list(broker, detailed, &queues).await)
-        }
         OperatorRequest::Count { vhost, user } => Reply::Counts(broker.clients.count(&vhost, &user)),
-        OperatorRequest::Close { name, reason } => Reply::Closed(close(broker, &name, &reason)),
-        OperatorRequest::CloseAll { filter: whose, reason } => {
-            Reply::Closed(close_all(broker, &whose, &reason))
-        }
         OperatorRequest::Revision(revision) => {
             let mut now = broker.catalogue().revision();
             // On a timeout, respond with the current revision anyway.
@@ -64,18 +53,6 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
         OperatorRequest::Adopt { from, record } => {
             acceptance(broker, broker.adopt(NodeId(from), record).await)
         }
-        OperatorRequest::Compact { id } => super::compaction::respond(broker, id),
-        OperatorRequest::Flow => Reply::Flow(broker.clients.traffic().snapshot()),
-        OperatorRequest::ProcessStats => Reply::ProcessStats(broker.process_stats()),
-        OperatorRequest::Attempts { by_source, forget } => {
-            let attempts = broker.audit().attempts(by_source);
-            if forget {
-                broker.audit().reset_attempts();
-            }
-            Reply::Attempts(attempts)
-        }
-        OperatorRequest::Exchanges => Reply::Exchanges(exchanges(broker)),
-        OperatorRequest::Vhosts => Reply::Vhosts(vhosts(broker)),
         OperatorRequest::Quotas => {
             broker.quotas.sync(broker, &broker.clients);
             quota_rounds::report(&broker.hosts, &broker.quotas.all()).await
@@ -89,20 +66,9 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
             ClaimResponses { has_holder, guards, .. } if guards.is_empty() => Reply::Closed(has_holder),
             ClaimResponses { has_holder, guards, .. } => Reply::GuardedClaims { has_holder, guards },
         },
-        OperatorRequest::OldPasswordUses => Reply::OldPasswordUses(super::passwords::local_uses(broker)),
-        OperatorRequest::NodeStatus => Reply::NodeStatus(super::cluster::local_status(broker)),
         OperatorRequest::Unshipped(cursor) => crate::standby::unshipped::handle_request(broker, cursor).await,
-        OperatorRequest::Links => Reply::Links(broker.links.reports()),
-        OperatorRequest::Browse(_)
-        | OperatorRequest::Find(_)
-        | OperatorRequest::Remove { .. }
-        | OperatorRequest::Move(_)
-        | OperatorRequest::History(_)
-        | OperatorRequest::Control { .. }
-        | OperatorRequest::Groups { .. }
-        | OperatorRequest::ActOnScheduled { .. }
-        | OperatorRequest::Release { .. } => {
-            requests::handle_request(&broker.sessions, &broker.quotas, question).await
+        OperatorRequest::Browse(_) | OperatorRequest::Find(_) | OperatorRequest::History(_) => {
+            requests::handle_request(&broker.sessions, question).await
         }
     }
 }
@@ -111,65 +77,13 @@ fn acceptance(broker: &Broker, accepted: Option<()>) -> Reply {
     accepted.map_or(Reply::NotServed, |()| Reply::Revision(broker.catalogue().current_revision()))
 }
 
-/// Returns the login attempt counters of the named node.
-///
-/// # Errors
-/// Returns an error if the node does not exist or does not respond. Nodes of an older release do not respond
-/// to this request.
-pub(crate) async fn attempts(
-    broker: &Broker,
-    node: &str,
-    by_source: bool,
-    forget: bool,
-) -> Result<Vec<Attempt>, AdminError> {
-    let named = |id| broker.catalogue().read().node(id).is_some_and(|known| known.name == node);
-    let question = OperatorRequest::Attempts { by_source, forget };
-    let reply = if named(broker.node()) {
-        Some(handle_request(broker, question).await)
-    } else {
-        let found = broker.catalogue().read().nodes().find(|known| known.name == node).map(|known| known.id);
-        let asked = found.ok_or(AdminError::NotFound)?;
-        broker.request_node(asked, question.encode(), NODE_TIMEOUT).await
-    };
-    match reply {
-        Some(Reply::Attempts(attempts)) => Ok(attempts),
-        Some(_) | None => Err(AdminError::Unavailable(format!("node '{node}' did not respond"))),
+/// Returns this node's counters of login attempts.
+pub(crate) fn attempts(broker: &Broker, request: &GetAttempts) -> Vec<Attempt> {
+    let attempts = broker.audit().attempts(request.by_source);
+    if request.forget {
+        broker.audit().reset_attempts();
     }
-}
-
-/// The statistics of this node and of every node that responds.
-pub(crate) async fn process_stats(broker: &Broker) -> Vec<(NodeId, ProcessStats)> {
-    let mut all = vec![(broker.node(), broker.process_stats())];
-    let others = broker.broadcast_request(&OperatorRequest::ProcessStats, NODE_TIMEOUT).await;
-    all.extend(others.into_iter().filter_map(|(node, reply)| match reply {
-        Reply::ProcessStats(process_stats) => Some((node, process_stats)),
-        Reply::Connections(_)
-        | Reply::Counts(_)
-        | Reply::Closed(_)
-        | Reply::GuardedClaims { .. }
-        | Reply::OldPasswordUses(_)
-        | Reply::Revision(_)
-        | Reply::Flow(_)
-        | Reply::Attempts(_)
-        | Reply::Browsed(_)
-        | Reply::Found(_)
-        | Reply::Removed(_)
-        | Reply::Moved(_)
-        | Reply::History(_)
-        | Reply::Released(_)
-        | Reply::NotServed
-        | Reply::Links(_)
-        | Reply::NodeStatus(_)
-        | Reply::Controlled { .. }
-        | Reply::Groups(_)
-        | Reply::Refused(_)
-        | Reply::Unshipped(_)
-        | Reply::Vhosts(_)
-        | Reply::Quotas(_)
-        | Reply::Compacted { .. }
-        | Reply::Exchanges(_) => None,
-    }));
-    all
+    attempts
 }
 
 /// Returns the per-exchange publish counts of this node's clients.

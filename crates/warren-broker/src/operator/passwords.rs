@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use warren_api::calls::{GetOldPasswordUses, OldPasswordUse};
 use warren_catalogue::{Feature, OldPassword, hash_password};
 use warren_proto::catalogue::{Command, UserRecord};
-use warren_proto::operate::{OldPasswordUse, OperatorRequest, Reply};
 use warren_types::{AmqpError, ReplyCode};
 
+use super::Operator;
 use super::admin::{AdminError, OldPasswordInfo};
 use crate::access::PasswordId;
 use crate::clock;
-use crate::cluster::requests::NODE_TIMEOUT;
 use crate::context::Broker;
 use crate::random::random;
 
@@ -51,7 +51,8 @@ pub(super) async fn rotate(
 }
 
 /// Lists the old passwords that are still valid, with their use on all nodes.
-pub(super) async fn list(broker: &Broker) -> Vec<OldPasswordInfo> {
+pub(super) async fn list(operator: &Operator) -> Vec<OldPasswordInfo> {
+    let broker = &operator.broker;
     let mut found: BTreeMap<String, OldPasswordInfo> = {
         let (catalogue, now) = (broker.catalogue().read(), clock::now());
         let describe = |user: &UserRecord| {
@@ -70,14 +71,9 @@ pub(super) async fn list(broker: &Broker) -> Vec<OldPasswordInfo> {
     if found.is_empty() {
         return Vec::new();
     }
-    let (mut uses, mut responded) = (local_uses(broker), vec![broker.node()]);
-    for (node, reply) in broker.broadcast_request(&OperatorRequest::OldPasswordUses, NODE_TIMEOUT).await {
-        if let Reply::OldPasswordUses(of_node) = reply {
-            uses.extend(of_node);
-            responded.push(node);
-        }
-    }
-    for OldPasswordUse { user, connections, last_login_ms } in uses {
+    let (responded, uses): (Vec<_>, Vec<_>) =
+        operator.call_all(GetOldPasswordUses {}).await.into_iter().unzip();
+    for OldPasswordUse { user, connections, last_login_ms } in uses.into_iter().flatten() {
         if let Some(info) = found.get_mut(&user) {
             info.connections += connections;
             info.last_login_ms = info.last_login_ms.max(last_login_ms);

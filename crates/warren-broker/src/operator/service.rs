@@ -1,11 +1,11 @@
 //! Implements [`Admin`], the queries and operations that the HTTP API uses.
 
 use async_trait::async_trait;
+use warren_api::calls::{ConnectionFilter, GetAttempts, GetNodeStatus, GetProcessStats};
 use warren_catalogue::{
     Resource, check_new_queue, check_queue_name, has_legacy_reach, hash_password, queue_settings,
 };
 use warren_proto::catalogue::{Command, DeclareQueue, PermissionRecord, PolicyRecord, UserRecord};
-use warren_proto::operate::ConnectionFilter;
 use warren_proto::session::{SessionRequest, SessionResponse};
 use warren_types::{FieldTable, NodeId};
 
@@ -13,12 +13,13 @@ use super::admin::{
     Admin, AdminError, Attempt, BindingInfo, CatalogueReader as _, ConnectionInfo, ExchangeInfo, Mechanisms,
     NodeChange, NodeInfo, Password, PermissionInfo, PolicyInfo, ProcessStats, QueueInfo, ShardInfo, UserInfo,
 };
-use super::{Operator, admin, clients, cluster};
-use super::{membership, node_requests};
+use super::calls::call;
+use super::{Operator, admin, clients, cluster, membership};
 use crate::audit::Audit;
 use crate::client::requests::delete::{delete_queue, delete_queue_with};
 use crate::client::requests::recent_history;
 use crate::client::requests::stream;
+use crate::cluster::requests::NODE_TIMEOUT;
 use crate::context::ParkedMessages;
 use crate::context::saved_purges::PurgeScope;
 use crate::messages::history::Purge;
@@ -64,7 +65,18 @@ impl Admin for Operator {
         by_source: bool,
         forget: bool,
     ) -> Result<Vec<Attempt>, AdminError> {
-        node_requests::attempts(&self.broker, node, by_source, forget).await
+        let broker = &self.broker;
+        // A node that has lost its data briefly shares its name with its old entry.
+        let named = {
+            let catalogue = broker.catalogue().read();
+            let own = catalogue.node(broker.node()).filter(|own| own.name == node);
+            own.or_else(|| catalogue.nodes().find(|known| known.name == node)).ok_or(AdminError::NotFound)?.id
+        };
+        let attempts = call(broker, named, &GetAttempts { by_source, forget }, NODE_TIMEOUT).await;
+        attempts
+            .ok()
+            .flatten()
+            .ok_or_else(|| AdminError::Unavailable(format!("node '{node}' did not respond")))
     }
 
     fn set_alarm_limits(&self, memory: Option<u64>, disk: Option<u64>) {
@@ -76,7 +88,7 @@ impl Admin for Operator {
     }
 
     async fn process_stats(&self) -> Vec<(NodeId, ProcessStats)> {
-        node_requests::process_stats(&self.broker).await
+        self.call_all(GetProcessStats {}).await
     }
 
     fn connections_max(&self) -> usize {
@@ -106,7 +118,7 @@ impl Admin for Operator {
     }
 
     async fn node_statuses(&self) -> std::collections::HashMap<NodeId, admin::NodeStatus> {
-        cluster::statuses(&self.broker).await
+        self.call_all(GetNodeStatus {}).await.into_iter().collect()
     }
 
     fn set_listener_protocols(&self, protocols: Vec<String>) {

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
+use warren_proto::operate::HostBytes;
 use warren_proto::operate::find::Location;
 use warren_proto::operate::history::{AppendReplayed, Appended, CountDuplicates, ParkMessages};
-use warren_proto::operate::{HostBytes, Taken, Tally};
 use warren_proto::session::Counts;
 use warren_proto::shard::StoredMessage;
 use warren_queue::{
@@ -17,6 +17,7 @@ use warren_queue::{
 use warren_types::groups::{GroupList, GroupQuery, QueueControl, ScheduledAction};
 use warren_types::history::{Actor, Cause, Pressure};
 use warren_types::parking::ParkCause;
+use warren_types::tally::{Taken, Tally};
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
 
 use super::commits::CommitLatencies;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tracing::warn;
+use warren_api::calls::Traffic;
 use warren_catalogue::holding_exchange;
-use warren_proto::operate::Traffic;
 use warren_queue::DeadLetterFailure;
 use warren_rpc::Throttle;
 use warren_types::history::{Erasure, Pressure};

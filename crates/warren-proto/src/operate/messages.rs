@@ -1,4 +1,4 @@
-//! Requests to browse, delete or move a queue's messages, sent to the node that hosts the queue. Messages are
+//! The request to browse a queue's messages, sent to the node that hosts the queue. Messages are
 //! identified by the message numbers shown to operators.
 
 use bytes::Bytes;
@@ -70,77 +70,6 @@ pub enum MessageState {
     Delayed,
 }
 
-/// The result of deleting a message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Removal {
-    /// The message was deleted.
-    Done,
-    /// The message was not deleted, because it is unacknowledged or delayed.
-    Held,
-    /// There is no such message.
-    Gone,
-}
-
-/// A request to republish ready messages, and to delete them once the copies are stored.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Move {
-    /// The queue.
-    pub queue: QueueId,
-    /// The messages to move, by message number; empty for all ready messages.
-    pub numbers: Vec<u64>,
-    /// The message number to start from when all messages are moved.
-    pub from: u64,
-    /// Move only messages that arrived before this time. The response reports the value used.
-    pub until: Option<UnixMillis>,
-    /// Move only messages that contain this text; empty for all.
-    pub search: Bytes,
-    /// Whether `search` ignores case.
-    pub ignore_case: bool,
-    /// Whether the originals stay in the queue.
-    pub copy: bool,
-    /// Whether to include the messages that are scheduled or wait for a retry.
-    pub include_delayed: bool,
-    /// The destination.
-    pub to: MoveTo,
-    /// The operator, for the queue's history.
-    pub user: String,
-}
-
-/// The destination of moved messages.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MoveTo {
-    /// An exchange, with this routing key.
-    Exchange {
-        /// The exchange's name.
-        name: String,
-        /// The routing key.
-        routing_key: String,
-    },
-    /// The queue from which each message was first dead-lettered.
-    Origin,
-}
-
-/// The response to [`Move`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Moved {
-    /// Messages moved or copied.
-    pub moved: u64,
-    /// Messages that were skipped because they were no longer ready.
-    pub held: u64,
-    /// Messages that were left in the source queue because no destination queue accepted them.
-    pub refused: u64,
-    /// Messages that have not been examined yet.
-    pub left: u64,
-    /// Messages in the source queue that are scheduled or wait for a retry.
-    pub delayed_left: u64,
-    /// The message number to continue from; `None` when the move is complete.
-    pub next: Option<u64>,
-    /// The cutoff time. Messages that arrived later are not moved.
-    pub until: UnixMillis,
-    /// The virtual host's `max-bytes`, if the message at `next` would exceed it.
-    pub reached_max_bytes: Option<u64>,
-}
-
 impl Wire<wire::Message> for BrowsedMessage {
     fn to_wire(&self) -> wire::Message {
         wire::Message {
@@ -184,28 +113,10 @@ wire_structs! {
         queue, from, from_time as from_time_ms, count, search, ignore_case, body_max, scheduled_only
     }
     Browsed <=> wire::Browsed { messages, next, searched }
-    Move <=> wire::Move {
-        queue, numbers, from, until as until_ms, search, ignore_case, copy, include_delayed, to, user
-    }
-    Moved <=> wire::Moved { moved, held, refused, left, delayed_left, next, until as until_ms, reached_max_bytes }
 }
 
 wire_enums! {
     MessageState <=> wire::State { Ready, Unacked, Delayed }
-    Removal <=> wire::Removal { Done, Held, Gone }
-}
-
-impl Wire<Option<wire::Destination>> for MoveTo {
-    fn to_wire(&self) -> Option<wire::Destination> {
-        match self.clone() {
-            Self::Exchange { name, routing_key } => Some(wire::Destination { exchange: name, routing_key }),
-            Self::Origin => None,
-        }
-    }
-
-    fn from_wire(wire: Option<wire::Destination>, _: Context) -> Result<Self, DecodeError> {
-        Ok(wire.map_or(Self::Origin, |to| Self::Exchange { name: to.exchange, routing_key: to.routing_key }))
-    }
 }
 
 #[cfg(test)]
@@ -225,27 +136,8 @@ mod tests {
             body_max: u64::MAX,
             scheduled_only: true,
         };
-        let to = MoveTo::Exchange { name: String::new(), routing_key: "q".to_owned() };
-        let moving = |to| Move {
-            queue: QueueId(1),
-            numbers: vec![5, 6],
-            from: 7,
-            until: None,
-            search: Bytes::new(),
-            ignore_case: true,
-            copy: true,
-            include_delayed: true,
-            to,
-            user: "ops".to_owned(),
-        };
-        for request in [
-            OperatorRequest::Browse(browse),
-            OperatorRequest::Remove { queue: QueueId(1), number: 8, user: "ops".to_owned() },
-            OperatorRequest::Move(moving(to)),
-            OperatorRequest::Move(moving(MoveTo::Origin)),
-        ] {
-            assert_eq!(OperatorRequest::decode(&request.encode()), Ok(request));
-        }
+        let request = OperatorRequest::Browse(browse);
+        assert_eq!(OperatorRequest::decode(&request.encode()), Ok(request));
         let browsed = |state| BrowsedMessage {
             number: 1,
             state,
@@ -256,24 +148,7 @@ mod tests {
         };
         let messages =
             [MessageState::Ready, MessageState::Unacked, MessageState::Delayed].map(browsed).to_vec();
-        let moved = Moved {
-            moved: 1,
-            held: 2,
-            refused: 3,
-            left: 4,
-            delayed_left: 7,
-            next: Some(5),
-            until: UnixMillis(6),
-            reached_max_bytes: Some(8),
-        };
-        for reply in [
-            Reply::Browsed(Browsed { messages, next: Some(3), searched: 4 }),
-            Reply::Removed(Removal::Done),
-            Reply::Removed(Removal::Held),
-            Reply::Removed(Removal::Gone),
-            Reply::Moved(moved),
-            Reply::NotServed,
-        ] {
+        for reply in [Reply::Browsed(Browsed { messages, next: Some(3), searched: 4 }), Reply::NotServed] {
             assert_eq!(Reply::decode(&reply.encode()), Ok(reply));
         }
     }

@@ -3,8 +3,8 @@
 //! Arrivals are derived from the positions that the log has assigned, so they depend neither on the link nor on a
 //! leader's memory. The link's own count and the drops are kept in the queue's stored state.
 
-use warren_proto::operate::{Taken, Tally};
 use warren_types::Position;
+use warren_types::tally::{Taken, Tally};
 
 use super::Queue;
 use super::stored::MigrationEntry;

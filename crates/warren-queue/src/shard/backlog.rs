@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use warren_proto::operate::{Taken, Tally};
+use warren_types::tally::{Taken, Tally};
 use warren_types::{QueueId, UnixMillis};
 
 use super::HostLeader;

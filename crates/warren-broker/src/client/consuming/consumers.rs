@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use warren_proto::operate::ConsumerInfo;
+use warren_api::calls::ConsumerInfo;
 use warren_proto::session::{Delivery, PREFETCH_PAUSED, SessionRequest};
 use warren_types::connection::DeliveryOrigin;
 use warren_types::request::{Reply, ReturnReason, Settlement};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use warren_proto::operate::Traffic;
+use warren_api::calls::Traffic;
 use warren_types::connection::Event;
 use warren_types::request::{Publish, ReturnReason, Settlement};
 use warren_types::{

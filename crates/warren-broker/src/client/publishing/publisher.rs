@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use warren_proto::operate::Traffic;
+use warren_api::calls::Traffic;
 use warren_types::chunk::Chunk;
 use warren_types::request::{Publish, Settlement};
 use warren_types::{

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
+use warren_api::calls::ConsumerInfo;
 use warren_catalogue::{check_consumer_arguments, consumer_priority, is_stream, no_queue};
 use warren_proto::catalogue::Command;
-use warren_proto::operate::ConsumerInfo;
 use warren_proto::session::{ConsumerCredit, Subscribe, SubscribeOutcome};
 use warren_types::history::Actor;
 use warren_types::link::LinkReply;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use warren_api::calls::Traffic;
 use warren_catalogue::{
     Applied, QueueKind, Resource, adopt_equal_max_age, check_new_queue, queue_settings,
     validate_queue_arguments,
 };
 use warren_proto::catalogue::DeclareQueue;
-use warren_proto::operate::Traffic;
 use warren_proto::session::SessionRequest;
 use warren_types::request::{QueueDeclare, REPLY_QUEUE, Reply, is_reply_queue};
 use warren_types::{AMQPValue, AmqpError, QueueSpec, ReplyCode};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use warren_api::calls::Traffic;
 use warren_catalogue::QueueKind;
 use warren_proto::catalogue::Command;
-use warren_proto::operate::Traffic;
 use warren_proto::session::{DeleteOutcome, SessionRequest, SessionResponse};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 

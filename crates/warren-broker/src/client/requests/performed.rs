@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::OwnedSemaphorePermit;
-use warren_proto::operate::ConsumerInfo;
+use warren_api::calls::ConsumerInfo;
 use warren_types::request::Reply;
 use warren_types::{AmqpError, QueueHost, QueueId, QueueSpec, SubscriptionId};
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use warren_api::calls::{ChannelCounts, ChannelInfo};
 use warren_catalogue::QueueKind;
-use warren_proto::operate::{ChannelCounts, ChannelInfo};
 use warren_raft::CatalogueHandle;
 use warren_types::{ChannelNumber, PublishToken, QueueId};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_proto::operate::ConsumerInfo;
+use warren_api::calls::ConsumerInfo;
 use warren_types::connection::{ChannelInfo, Event};
 use warren_types::{ChannelNumber, SubscriptionId};
 

@@ -1,7 +1,7 @@
 //! Maintains the details of a connection and its channels that appear in listings.
 
 use tokio::sync::oneshot;
-use warren_proto::operate::{ChannelCounts, ChannelInfo, ConnectionInfo, HeldDeliveries};
+use warren_api::calls::{ChannelCounts, ChannelInfo, ConnectionInfo, HeldDeliveries};
 use warren_queue::message_number;
 use warren_types::connection::{self, ConnectionDetails, Event, SINGLE_CHANNEL};
 use warren_types::holdings::Holding;

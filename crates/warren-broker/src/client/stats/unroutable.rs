@@ -1,7 +1,7 @@
 //! Collects the unroutable publishes of one batch, so that the node's sample is locked only when the batch ends.
 
+use warren_api::calls::UnroutableRoute;
 use warren_api::problems::shortened_name;
-use warren_proto::operate::UnroutableRoute;
 use warren_types::{Message, ShortStr};
 
 use crate::client::caller::Caller;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use warren_proto::operate::ConsumerInfo;
+use warren_api::calls::ConsumerInfo;
 use warren_types::stream::{StreamError, StreamReply, Subscription};
 use warren_types::table::{AMQPValue, FieldTable, ShortString};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
-pub use warren_proto::operate::{
+pub use warren_api::calls::{
     ChannelInfo, ConnectionInfo, ConsumerInfo, Flow, HeldDeliveries, SocketStats, Traffic,
 };
 use warren_types::{FieldTable, QueueId};

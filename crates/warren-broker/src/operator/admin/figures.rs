@@ -9,7 +9,7 @@ pub use crate::connections::sizes::{SIZE_BOUNDS, Sizes};
 pub use crate::connections::vhost_counts::Usage;
 pub use crate::limits::quota::QuotaStatus;
 pub use crate::queues::commits::{COMMIT_BOUNDS_US, CommitLatencies};
-pub use warren_proto::operate::{ChannelCounts, ExchangeFlow, VhostFlow};
+pub use warren_api::calls::{ChannelCounts, ExchangeFlow, VhostFlow};
 pub use warren_queue::{DeathsByReason, Totals, TotalsByType, WaitTimes};
 pub use warren_store::StoreMetrics;
 

@@ -1,7 +1,8 @@
 //! Browses, deletes and moves a queue's messages, and explains routing.
 
 use async_trait::async_trait;
-pub use warren_proto::operate::{Browse, Browsed, BrowsedMessage, MessageState, MoveTo, Moved, Removal};
+pub use warren_api::calls::{MoveTo, Moved, Removal};
+pub use warren_proto::operate::{Browse, Browsed, BrowsedMessage, MessageState};
 use warren_types::{FieldTable, QueueId, UnixMillis};
 
 use super::{AdminError, BindingInfo};

@@ -4,8 +4,8 @@
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
-use warren_proto::operate::Taken;
 use warren_types::groups::{GroupOverrides, GroupState, Rate};
+use warren_types::tally::Taken;
 use warren_types::{Position, PositionRange, RequestId, SessionId, UnixMillis};
 
 use crate::DeathReason;

@@ -1,10 +1,10 @@
 //! The counts with which a migration accounts for one queue's messages.
 
-use crate::convert::OmitDefault;
-use crate::generated::operate as wire;
+use serde::{Deserialize, Serialize};
 
 /// A migration link's count of the messages that it has taken from the old broker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Taken {
     /// The number of messages since the migration started.
     pub messages: u64,
@@ -13,7 +13,8 @@ pub struct Taken {
 }
 
 /// A link's count, and the queue's own counts for the same period.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Tally {
     /// The count that the link last recorded.
     pub taken: Taken,
@@ -21,9 +22,4 @@ pub struct Tally {
     pub stored: u64,
     /// How many of them a TTL, a length limit or retention has removed.
     pub dropped: u64,
-}
-
-wire_structs! {
-    Taken <=> wire::Taken { messages, next_offset }
-    Tally <=> wire::Tally { taken via OmitDefault, stored, dropped }
 }
