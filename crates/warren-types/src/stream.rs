@@ -13,6 +13,9 @@ use bytes::Bytes;
 use crate::connection::{Command, Event};
 use crate::{FieldTable, UnixMillis};
 
+/// The argument of a super stream's binding that gives the partition's place in the list of partitions.
+pub const PARTITION_ORDER: &str = "x-stream-partition-order";
+
 /// A command from a stream connection to the broker.
 #[derive(Debug)]
 pub enum StreamCommand {

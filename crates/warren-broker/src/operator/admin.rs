@@ -88,6 +88,7 @@ pub use self::streams::{
 };
 pub use self::timelines::{Timeline, Timelines};
 pub use self::unshipped::{Unshipped, UnshippedMessage, UnshippedPage};
+pub use crate::client::streams::super_streams::SuperStreamError;
 pub use crate::messages::history::Purge;
 
 use crate::audit::Audit;

@@ -8,6 +8,7 @@ mod producers;
 mod requests;
 mod sequence_reads;
 mod subscriptions;
+pub(crate) mod super_streams;
 mod topology;
 mod used_ids;
 

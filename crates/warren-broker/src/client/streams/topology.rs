@@ -1,22 +1,21 @@
-//! Creates and deletes streams and super streams. A super stream is a direct exchange whose bindings lead to its
-//! partitions, in the order that an argument of each binding gives.
+//! Authorizes and performs the stream protocol's requests that create, look up and delete streams and super streams.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use warren_api::calls::Traffic;
 use warren_catalogue::routing::{RouteInput, RouteSet};
-use warren_catalogue::{Access, Destination, Resource, is_stream, no_exchange};
-use warren_types::request::{Binding, ExchangeDeclare, ExchangeDelete, QueueDeclare, Request};
-use warren_types::scalar::integer;
+use warren_catalogue::{Access, Resource};
+use warren_types::request::{QueueDeclare, Request};
 use warren_types::stream::{StreamError, StreamReply};
 use warren_types::{AMQPValue, AmqpError, FieldTable, QueueSpec, ReplyCode, SubscriptionId};
 
 use super::outcome::Refusal;
+use super::super_streams::{self, SuperStreamError, partitions};
 use crate::client::caller::Caller;
 use crate::client::requests::{self, delete::delete_queue};
 
-const PARTITION_ORDER: &str = "x-stream-partition-order";
 /// The maximum length of a name or a binding key, as in AMQP.
 const NAME_MAX_BYTES: usize = 255;
 /// The time without progress after which a super stream no longer counts as being created.
@@ -57,32 +56,32 @@ pub(super) async fn create_super_stream(
         return Err(Refusal::invalid("a binding key is longer than 255 bytes"));
     }
     authorize_super_stream(caller, name, &streams).await?;
-    caller.broker.linearize().await?;
-    if has_exchange(caller, name) || streams.iter().any(|stream| caller.local_queue(stream).is_some()) {
-        await_creation(caller, name, &streams).await;
-        return Err(StreamError::AlreadyExists.into());
-    }
-    if let Err(error) = declare_super_stream(caller, name, partitions, arguments).await {
-        // Another client may be creating the same super stream, so only a refusal, which it gets too, is undone.
-        if error.code != ReplyCode::InternalError && !has_exchange(caller, name) {
-            let _left_over = remove_super_stream(caller, name, &streams).await;
+    match super_streams::create(&caller.broker, &caller.vhost, name, partitions, arguments).await {
+        Ok(()) => {
+            let count = streams.len() as u64;
+            let declared = Traffic { queue_declared: count, queue_created: count, ..Traffic::default() };
+            caller.broker.clients.traffic().add(declared);
+            Ok(StreamReply::Done)
         }
-        return Err(error.into());
+        Err(SuperStreamError::Exists(_)) => {
+            await_creation(caller, name, &streams).await;
+            Err(StreamError::AlreadyExists.into())
+        }
+        Err(SuperStreamError::Failed(error)) => Err(error.into()),
     }
-    Ok(StreamReply::Done)
 }
 
 pub(super) async fn delete_super_stream(caller: &Caller, name: &str) -> Result<StreamReply, Refusal> {
     caller.require(Access::Configure, Resource::Exchange(name)).await?;
-    let streams = partitions(caller, name).await?;
+    let streams = partitions(&caller.broker, &caller.vhost, name).await?;
     authorize_super_stream(caller, name, &streams).await?;
-    remove_super_stream(caller, name, &streams).await?;
+    super_streams::delete(&caller.broker, &caller.vhost, name, &streams).await?;
     Ok(StreamReply::Done)
 }
 
 pub(super) async fn list_partitions(caller: &Caller, name: &str) -> Result<StreamReply, Refusal> {
     require_use(caller, Resource::Exchange(name)).await?;
-    let streams = partitions(caller, name).await?;
+    let streams = partitions(&caller.broker, &caller.vhost, name).await?;
     for stream in &streams {
         require_use(caller, Resource::Queue(stream)).await?;
     }
@@ -117,33 +116,13 @@ pub(super) async fn partition_index(
     name: &str,
     stream: &str,
 ) -> Result<Option<u32>, AmqpError> {
-    match partitions(caller, name).await {
+    match partitions(&caller.broker, &caller.vhost, name).await {
         Ok(streams) => {
             Ok((0..).zip(streams).find(|(_, partition)| partition == stream).map(|(index, _)| index))
         }
         Err(error) if error.code == ReplyCode::NotFound => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-/// Lists a super stream's partitions in order. Clients hash over the list, so it must not lack a recent binding.
-async fn partitions(caller: &Caller, name: &str) -> Result<Vec<String>, AmqpError> {
-    caller.broker.linearize_miss().await?;
-    if !has_exchange(caller, name) {
-        return Err(no_exchange(&caller.vhost, name));
-    }
-    let catalogue = caller.broker.catalogue().read();
-    let mut found = Vec::new();
-    for binding in catalogue.bindings_of_exchange(&caller.vhost, name) {
-        if let Destination::Queue(queue) = binding.destination
-            && catalogue.queue(&caller.vhost, &queue).is_some_and(|spec| is_stream(&spec.arguments))
-        {
-            let order = binding.arguments.inner().get(PARTITION_ORDER).and_then(integer);
-            found.push((order.is_none(), order, queue));
-        }
-    }
-    found.sort();
-    Ok(found.into_iter().map(|(_, _, queue)| queue).collect())
 }
 
 /// Waits while another client is still creating a super stream. The instances of an application often start together,
@@ -159,10 +138,6 @@ async fn await_creation(caller: &Caller, name: &str, streams: &[String]) {
         }
         tokio::time::sleep(CREATION_STEP_MAX).await;
     }
-}
-
-fn has_exchange(caller: &Caller, name: &str) -> bool {
-    caller.broker.catalogue().read().exchange(&caller.vhost, name).is_some()
 }
 
 fn check_name(name: &str) -> Result<(), Refusal> {
@@ -185,45 +160,6 @@ async fn authorize_super_stream(caller: &Caller, name: &str, streams: &[String])
     Ok(())
 }
 
-async fn declare_super_stream(
-    caller: &Caller,
-    name: &str,
-    partitions: &[(String, String)],
-    arguments: &FieldTable,
-) -> Result<(), AmqpError> {
-    // The exchange comes last but for the bindings, so that other clients rarely see only some of the partitions.
-    for (stream, _) in partitions {
-        declare_stream(caller, stream.clone(), arguments.clone()).await?;
-    }
-    let exchange = ExchangeDeclare {
-        name: name.to_owned(),
-        kind: "direct".to_owned(),
-        passive: false,
-        durable: true,
-        auto_delete: false,
-        internal: false,
-        arguments: table("x-super-stream", AMQPValue::Boolean(true)),
-    };
-    run(caller, Request::ExchangeDeclare(exchange)).await?;
-    for (order, (stream, key)) in (0..).zip(partitions) {
-        let arguments = table(PARTITION_ORDER, AMQPValue::LongLongInt(order));
-        let binding =
-            Binding { queue: stream.clone(), exchange: name.to_owned(), routing_key: key.clone(), arguments };
-        run(caller, Request::QueueBind(binding)).await?;
-    }
-    Ok(())
-}
-
-async fn remove_super_stream(caller: &Caller, name: &str, streams: &[String]) -> Result<(), AmqpError> {
-    // The exchange goes last, so that the request can be repeated after a failure.
-    for stream in streams {
-        if let Some(spec) = caller.local_queue(stream).filter(|spec| is_stream(&spec.arguments)) {
-            delete_queue(&caller.broker, &spec, false, false).await?;
-        }
-    }
-    run(caller, Request::ExchangeDelete(ExchangeDelete { name: name.to_owned(), if_unused: false })).await
-}
-
 async fn declare_stream(caller: &Caller, name: String, mut arguments: FieldTable) -> Result<(), AmqpError> {
     arguments.insert("x-queue-type".into(), AMQPValue::LongString("stream".into()));
     let declare = QueueDeclare {
@@ -235,15 +171,6 @@ async fn declare_stream(caller: &Caller, name: String, mut arguments: FieldTable
         no_wait: true,
         arguments,
     };
-    run(caller, Request::QueueDeclare(declare)).await
-}
-
-async fn run(caller: &Caller, request: Request) -> Result<(), AmqpError> {
+    let request = Request::QueueDeclare(declare);
     Box::pin(requests::perform(caller.clone(), request, SubscriptionId(0))).await.reply.map(drop)
-}
-
-fn table(key: &str, value: AMQPValue) -> FieldTable {
-    let mut table = FieldTable::default();
-    table.insert(key.into(), value);
-    table
 }

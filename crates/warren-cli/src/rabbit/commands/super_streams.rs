@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
 use warren_types::size::parse_size;
+use warren_types::stream::PARTITION_ORDER;
 
 use super::lists::{list_in_vhost, text};
 use super::streams::path;
@@ -159,7 +160,7 @@ pub(super) fn partition_index(
 ) -> Result<Option<i64>, CommandError> {
     let bindings = bindings(line, node, super_stream)?.unwrap_or_default();
     let binding = bindings.iter().find(|binding| text(binding, "/destination") == stream);
-    let order = binding.and_then(|binding| binding.pointer("/arguments/x-stream-partition-order"));
+    let order = binding.and_then(|binding| binding.get("arguments")?.get(PARTITION_ORDER));
     Ok(order.and_then(|order| order.as_i64().or_else(|| order.as_str()?.parse().ok())))
 }
 
