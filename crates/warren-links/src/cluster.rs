@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use warren_broker::Principal;
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_broker::auth::ClientAddress;
 use warren_broker::interfaces::LocalClients;
 use warren_broker::interfaces::links::Owner;
@@ -25,7 +25,7 @@ const LOCAL_LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(crate) struct Cluster {
     /// The administrative interface of this node.
-    pub(crate) admin: Arc<dyn Admin>,
+    pub(crate) admin: Arc<Operator>,
     /// Opens in-process connections to this node.
     pub(crate) local: Arc<dyn LocalClients>,
 }
@@ -146,7 +146,7 @@ impl Cluster {
 }
 
 /// See [`Cluster::supports`].
-pub(crate) fn is_enabled(admin: &dyn Admin, feature: Feature) -> bool {
+pub(crate) fn is_enabled(admin: &Operator, feature: Feature) -> bool {
     admin.log_formats().enabled >= feature.log_format()
 }
 

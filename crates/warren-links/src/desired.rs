@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
-use warren_broker::admin::{Admin, ParameterRecord};
+use warren_broker::admin::{Operator, ParameterRecord};
 use warren_broker::interfaces::held_links::HeldLinks;
 use warren_broker::interfaces::links::Owner;
 
@@ -55,7 +55,7 @@ enum LinkSpec {
 
 /// Returns all links that the definitions require.
 pub(crate) fn desired_links(
-    admin: &dyn Admin,
+    admin: &Operator,
     parameters: &[ParameterRecord],
     records: &Records,
 ) -> BTreeMap<Id, DesiredLink> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 
 /// How long the lease lasts after a read.
 const LEASE_DURATION: Duration = Duration::from_secs(7);
@@ -52,7 +52,7 @@ impl Lease {
 
     /// Reads the cluster's metadata, and extends the lease from the start of that read. Returns false without
     /// a quorum.
-    pub(crate) async fn renew(&self, admin: &dyn Admin) -> bool {
+    pub(crate) async fn renew(&self, admin: &Operator) -> bool {
         let started = Instant::now();
         if !matches!(tokio::time::timeout(READ_TIMEOUT, admin.linearize()).await, Ok(Ok(()))) {
             return false;
@@ -74,7 +74,7 @@ impl Lease {
     }
 
     /// Renews the lease periodically, and stops the links when that fails. Never returns.
-    pub(crate) async fn renew_periodically(&self, admin: &dyn Admin) {
+    pub(crate) async fn renew_periodically(&self, admin: &Operator) {
         let mut next = Instant::now() + RENEW_INTERVAL;
         loop {
             let until = self.state.lock().until;

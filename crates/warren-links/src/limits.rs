@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Component, Path, PathBuf};
 
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_broker::auth::ClientAddress;
 use warren_broker::interfaces::links::Owner;
 use warren_broker::{FileRule, LinkLimits};
@@ -22,7 +22,7 @@ pub(crate) struct OwnerLimits {
 }
 
 impl OwnerLimits {
-    pub(crate) fn new(admin: &dyn Admin, owner: &Owner, uri: &AmqpUri) -> Self {
+    pub(crate) fn new(admin: &Operator, owner: &Owner, uri: &AmqpUri) -> Self {
         let configured = admin.link_limits();
         if owner.is_administrator(&admin.users()) {
             return Self { limits: configured, is_narrowed: false };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use warren_broker::Principal;
 use warren_broker::access::{Delegation, Grant, Names};
-use warren_broker::admin::{Admin, Pattern, PermissionInfo};
+use warren_broker::admin::{Operator, Pattern, PermissionInfo};
 use warren_broker::audit::{Protocol, Requester};
 use warren_broker::auth::{ClientAddress, Permission, ResourceKind};
 use warren_broker::interfaces::links::{Need, Owner, external_name};
@@ -47,7 +47,7 @@ impl LocalEnd {
     ///
     /// # Errors
     /// Returns a message for the first refusal, in the style of RabbitMQ's errors.
-    pub(crate) fn check(&self, admin: &dyn Admin, owner: &Owner) -> Result<(), String> {
+    pub(crate) fn check(&self, admin: &Operator, owner: &Owner) -> Result<(), String> {
         if !self.is_checked_on_definition {
             return check_has_account(admin, owner);
         }
@@ -61,7 +61,7 @@ impl LocalEnd {
     }
 }
 
-fn permissions(admin: &dyn Admin, user: &str, vhost: &str) -> Option<PermissionInfo> {
+fn permissions(admin: &Operator, user: &str, vhost: &str) -> Option<PermissionInfo> {
     admin.permissions().into_iter().find(|one| one.user == user && one.vhost == vhost)
 }
 
@@ -78,13 +78,13 @@ fn is_refused(granted: &PermissionInfo, wanted: &Grant) -> bool {
 /// Returns whether a link logs in with its local URI's credentials like any client, so that its permissions are not
 /// known before it runs. With external backends, only the chain can tell whether a password is valid, even an
 /// internal user's.
-pub(crate) fn uses_backends(admin: &dyn Admin, uri: &AmqpUri) -> bool {
+pub(crate) fn uses_backends(admin: &Operator, uri: &AmqpUri) -> bool {
     let has_password = uri.password.as_ref().is_some_and(|password| !password.reveal().is_empty());
     uri.user.is_some() && has_password && admin.has_external_backends()
 }
 
 /// Returns whether [`local_user`] decides the login for this URI.
-pub(crate) fn runs_as_owner(admin: &dyn Admin, uri: &AmqpUri) -> bool {
+pub(crate) fn runs_as_owner(admin: &Operator, uri: &AmqpUri) -> bool {
     uri.endpoint == Endpoint::Local && !uses_backends(admin, uri)
 }
 
@@ -95,7 +95,7 @@ pub(crate) fn operator(vhost: &str) -> Principal {
 
 /// Returns the user that a link logs in as on this cluster: its owner, or the URI's user if the owner may act as that user.
 pub(crate) fn local_user(
-    admin: &dyn Admin,
+    admin: &Operator,
     uri: &AmqpUri,
     owner: &Owner,
     vhost: &str,
@@ -120,7 +120,7 @@ pub(crate) fn local_user(
 }
 
 /// Refuses an external user who has defined a link before the cluster could store their permissions.
-fn check_has_account(admin: &dyn Admin, owner: &Owner) -> Result<(), String> {
+fn check_has_account(admin: &Operator, owner: &Owner) -> Result<(), String> {
     match owner {
         Owner::User(user) if admin.has_external_backends() && !admin.has_user(user) => Err(format!(
             "user \"{user}\" is not an internal user, and the link has no stored permissions; \
@@ -130,7 +130,7 @@ fn check_has_account(admin: &dyn Admin, owner: &Owner) -> Result<(), String> {
     }
 }
 
-fn check_may_act_as(admin: &dyn Admin, uri: &AmqpUri, owner: &Owner, user: &str) -> Result<(), String> {
+fn check_may_act_as(admin: &Operator, uri: &AmqpUri, owner: &Owner, user: &str) -> Result<(), String> {
     let password = uri.password.as_ref().map(Secret::reveal).unwrap_or_default();
     let has_password = || !admin.has_external_backends() && admin.login(user, password.as_bytes()).is_some();
     if owner.is_unrestricted(&admin.users()) {

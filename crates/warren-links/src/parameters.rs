@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use warren_api::{Migration, QueueCheck};
-use warren_broker::admin::{Admin, AdminError, ParameterRecord};
+use warren_broker::admin::{AdminError, Operator, ParameterRecord};
 use warren_broker::interfaces::links::{LinkAdmin, MigrationChange, Need, Owner, Owners, QueueToMigrate};
 use warren_types::Feature;
 
@@ -33,7 +33,7 @@ pub struct LinkOperations;
 impl LinkAdmin for LinkOperations {
     fn refusal(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         owner: &Owner,
         component: &str,
         vhost: &str,
@@ -44,7 +44,7 @@ impl LinkAdmin for LinkOperations {
             .or_else(|| local_ends(admin, component, vhost, value).and_then(check).err())
     }
 
-    fn needs(&self, admin: &dyn Admin, component: &str, vhost: &str, value: &Value) -> Vec<Need> {
+    fn needs(&self, admin: &Operator, component: &str, vhost: &str, value: &Value) -> Vec<Need> {
         local_ends(admin, component, vhost, value)
             .unwrap_or_default()
             .into_iter()
@@ -66,7 +66,7 @@ impl LinkAdmin for LinkOperations {
 
     async fn start_generation(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         component: &str,
         vhost: &str,
         name: &str,
@@ -92,7 +92,7 @@ impl LinkAdmin for LinkOperations {
 
     async fn bind_owner(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         owner: &Owner,
         definition: &ParameterRecord,
     ) -> Result<(), AdminError> {
@@ -108,7 +108,7 @@ impl LinkAdmin for LinkOperations {
         Ok(())
     }
 
-    async fn reports(&self, admin: &dyn Admin) -> Vec<Map<String, Value>> {
+    async fn reports(&self, admin: &Operator) -> Vec<Map<String, Value>> {
         let mut reports = BTreeMap::new();
         for report in admin.link_reports().await.into_iter().flat_map(|(_, reports)| reports) {
             if let Ok(Value::Object(mut report)) = serde_json::from_str(&report) {
@@ -135,7 +135,7 @@ impl LinkAdmin for LinkOperations {
         reports.into_values().collect()
     }
 
-    async fn wait_for_old_shovel(&self, admin: &dyn Admin, component: &str, vhost: &str, name: &str) {
+    async fn wait_for_old_shovel(&self, admin: &Operator, component: &str, vhost: &str, name: &str) {
         if component != shovel::COMPONENT {
             return;
         }
@@ -155,15 +155,15 @@ impl LinkAdmin for LinkOperations {
         }
     }
 
-    async fn restart_shovel(&self, admin: &dyn Admin, vhost: &str, name: &str) -> Result<bool, AdminError> {
+    async fn restart_shovel(&self, admin: &Operator, vhost: &str, name: &str) -> Result<bool, AdminError> {
         restart(admin, |id, _| *id == parameter_id(shovel::COMPONENT, vhost, name)).await
     }
 
-    async fn restart_link(&self, admin: &dyn Admin, vhost: &str, short: &str) -> Result<bool, AdminError> {
+    async fn restart_link(&self, admin: &Operator, vhost: &str, short: &str) -> Result<bool, AdminError> {
         restart(admin, |id, link| id.short() == short && link.vhost() == vhost).await
     }
 
-    fn owners(&self, admin: &dyn Admin) -> Owners {
+    fn owners(&self, admin: &Operator) -> Owners {
         let parameters = admin.parameters();
         let owners = Records::read(&parameters).owners;
         let values: BTreeMap<records::Id, Value> = parameters
@@ -181,24 +181,24 @@ impl LinkAdmin for LinkOperations {
 
     fn migration(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         reports: &[Map<String, Value>],
         with_imported: bool,
     ) -> Option<Migration> {
         control::describe(&admin.parameters(), reports, with_imported)
     }
 
-    async fn migrate(&self, admin: &dyn Admin, change: MigrationChange<'_>) -> Result<(), AdminError> {
+    async fn migrate(&self, admin: &Operator, change: MigrationChange<'_>) -> Result<(), AdminError> {
         control::apply(admin, change).await
     }
 
-    async fn check_queue(&self, admin: &dyn Admin, queue: QueueToMigrate<'_>) -> QueueCheck {
+    async fn check_queue(&self, admin: &Operator, queue: QueueToMigrate<'_>) -> QueueCheck {
         control::check(queue, &admin.link_limits()).await
     }
 }
 
 fn local_ends(
-    admin: &dyn Admin,
+    admin: &Operator,
     component: &str,
     vhost: &str,
     value: &Value,
@@ -217,7 +217,7 @@ fn uris(object: &Map<String, Value>) -> impl Iterator<Item = AmqpUri> {
 
 /// Returns an error message for the first host or file in a parameter's URIs that this node's limits do not
 /// allow.
-fn limit_violation(admin: &dyn Admin, owner: &Owner, value: &Value) -> Option<String> {
+fn limit_violation(admin: &Operator, owner: &Owner, value: &Value) -> Option<String> {
     uris(value.as_object()?).find_map(|uri| {
         let allowed = OwnerLimits::new(admin, owner, &uri);
         check_uri(&allowed.limits, &uri).err().map(|error| allowed.explain(error).to_string())
@@ -225,7 +225,7 @@ fn limit_violation(admin: &dyn Admin, owner: &Owner, value: &Value) -> Option<St
 }
 
 async fn restart(
-    admin: &dyn Admin,
+    admin: &Operator,
     matches: impl Fn(&records::Id, &DesiredLink) -> bool,
 ) -> Result<bool, AdminError> {
     let parameters = admin.parameters();

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use warren_broker::admin::{Admin, NodeInfo, ParameterRecord};
+use warren_broker::admin::{NodeInfo, Operator, ParameterRecord};
 use warren_broker::interfaces::LocalClients;
 use warren_broker::{Decider, ServingPeriod};
 use warren_types::{NodeId, Term};
@@ -57,7 +57,7 @@ pub struct Links {
 impl Links {
     /// Starts running links on this node.
     #[must_use]
-    pub fn start(admin: Arc<dyn Admin>, local: Arc<dyn LocalClients>) -> Self {
+    pub fn start(admin: Arc<Operator>, local: Arc<dyn LocalClients>) -> Self {
         let statuses = Statuses::default();
         let (reported, weak_admin) = (Arc::clone(&statuses), Arc::downgrade(&admin));
         admin.report_links(Arc::new(move || {
@@ -399,7 +399,7 @@ struct LinkMetadata {
 }
 
 impl LinkMetadata {
-    fn read(admin: &dyn Admin) -> Self {
+    fn read(admin: &Operator) -> Self {
         // The revision is read first, so a concurrent change causes another read.
         let revision = admin.revision();
         let parameters = admin.parameters();
@@ -428,7 +428,7 @@ fn has_stopped(records: &Records, node: NodeId) -> bool {
 }
 
 /// Writes records concurrently. The next reconciliation retries a failed write.
-async fn write(admin: &dyn Admin, records: Vec<ParameterRecord>) {
+async fn write(admin: &Operator, records: Vec<ParameterRecord>) {
     stream::iter(records)
         .for_each_concurrent(CONCURRENT_WRITES, async |record| {
             if let Err(error) = admin.set_parameter(record).await {

@@ -4,7 +4,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use axum::http::{Method, Uri};
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_broker::audit::{Protocol, Requester};
 
 use crate::error::ApiError;
@@ -25,7 +25,7 @@ pub(crate) fn line(method: &Method, uri: &Uri) -> String {
 
 /// Logs a request that was denied for missing credentials or permissions. Other errors are not audited.
 pub(crate) fn refused(
-    admin: &dyn Admin,
+    admin: &Operator,
     user: &str,
     peer: Peer,
     (method, uri): (&Method, &Uri),
@@ -65,13 +65,13 @@ impl Details {
     }
 
     /// Logs a successful read in one line.
-    pub(crate) fn write_read(&self, admin: &dyn Admin, requester: &Requester<'_>, request: &str) {
+    pub(crate) fn write_read(&self, admin: &Operator, requester: &Requester<'_>, request: &str) {
         let details = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner)).join("; ");
         admin.audit().read(requester, request, Some(details.as_str()).filter(|details| !details.is_empty()));
     }
 
     /// Logs one line per detail, or a single line for a successful change without details.
-    pub(crate) fn write(&self, admin: &dyn Admin, requester: &Requester<'_>, request: &str, is_done: bool) {
+    pub(crate) fn write(&self, admin: &Operator, requester: &Requester<'_>, request: &str, is_done: bool) {
         let details = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         if details.is_empty() && is_done {
             admin.audit().changed(requester, request, None);

@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use warren_api::CurrentUser;
 use warren_broker::Principal;
 use warren_broker::access::{LoginError, OriginRefusal};
-use warren_broker::admin::{Admin, Pattern, PermissionInfo};
+use warren_broker::admin::{Operator, Pattern, PermissionInfo};
 use warren_broker::auth::{Check, Login, Origin, Permission, ResourceKind};
 use warren_broker::interfaces::links::external_name;
 use warren_types::AMQPValue;
@@ -59,7 +59,7 @@ impl<'a> Target<'a> {
 }
 
 /// Returns the virtual host that backends receive with a login. As in RabbitMQ, it must exist.
-pub(crate) fn login_vhost(admin: &dyn Admin, requested: Option<&str>) -> Option<String> {
+pub(crate) fn login_vhost(admin: &Operator, requested: Option<&str>) -> Option<String> {
     let name = requested.filter(|_| admin.has_external_backends())?;
     admin.vhosts().into_iter().find(|known| known == name)
 }
@@ -70,7 +70,7 @@ impl Caller {
     /// # Errors
     /// Returns 401 if credentials are missing, or any error from [`Self::login`].
     pub(crate) async fn of(
-        admin: &dyn Admin,
+        admin: &Operator,
         headers: &HeaderMap,
         vhost: Option<&str>,
         peer: Peer,
@@ -94,7 +94,7 @@ impl Caller {
     /// Returns 401 for a failed login, and for a user without access to the HTTP API. Returns 503 if the node
     /// cannot check the credentials yet.
     pub(crate) async fn login(
-        admin: &dyn Admin,
+        admin: &Operator,
         credentials: &Credentials,
         peer: Peer,
         audit_name: &mut String,
@@ -133,7 +133,7 @@ impl Caller {
 
     /// Runs credentials through the HTTP API's chain of backends.
     pub(crate) async fn authenticate(
-        admin: &dyn Admin,
+        admin: &Operator,
         credentials: &Credentials,
         peer: Peer,
     ) -> Result<Principal, LoginError> {
@@ -146,7 +146,7 @@ impl Caller {
     ///
     /// # Errors
     /// Returns 401 if the user has no management tag, or may not log in from the client's address.
-    pub(crate) fn known(admin: &dyn Admin, principal: Principal, peer: Peer) -> Result<Self, ApiError> {
+    pub(crate) fn known(admin: &Operator, principal: Principal, peer: Peer) -> Result<Self, ApiError> {
         let (name, tags) = (principal.name().to_owned(), principal.tags());
         admin.check_origin(&name, peer.origin()).map_err(|refusal| wrong_origin(&refusal))?;
         let known = ["administrator", "monitoring", "policymaker", "management"];
@@ -283,7 +283,7 @@ impl Caller {
     /// Returns 401 if the user lacks the permission.
     pub(crate) async fn require_permission(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         permission: Permission,
         target: Target<'_>,
     ) -> Result<(), ApiError> {
@@ -308,7 +308,7 @@ impl Caller {
     ///
     /// # Errors
     /// Returns 401 if the backend refuses.
-    pub(crate) async fn require_entry(&self, admin: &dyn Admin, vhost: &str) -> Result<(), ApiError> {
+    pub(crate) async fn require_entry(&self, admin: &Operator, vhost: &str) -> Result<(), ApiError> {
         match self.external() {
             Some(external) if !external.enters(admin, vhost).await => {
                 Err(ApiError::NotAuthorised("Access refused.".to_owned()))
@@ -318,7 +318,7 @@ impl Caller {
     }
 
     /// Asks an external user's backend about one vhost, or about all of them. It must precede [`Self::can_see`].
-    pub(crate) async fn check_vhosts(&self, admin: &dyn Admin, only: Option<&str>) {
+    pub(crate) async fn check_vhosts(&self, admin: &Operator, only: Option<&str>) {
         if let Some(external) = self.external().filter(|_| !self.is_administrator()) {
             external.check_vhosts(admin, only).await;
         }
@@ -337,7 +337,7 @@ impl Caller {
     ///
     /// # Errors
     /// Returns 404 if the vhost does not exist, or 401 if the user has no permissions in it.
-    pub(crate) fn require_vhost(&self, admin: &dyn Admin, vhost: &str) -> Result<(), ApiError> {
+    pub(crate) fn require_vhost(&self, admin: &Operator, vhost: &str) -> Result<(), ApiError> {
         if !admin.vhosts().iter().any(|known| known == vhost) {
             return Err(ApiError::ObjectNotFound);
         }
@@ -354,7 +354,7 @@ impl Caller {
     /// Returns 401 unless the user may write to that exchange and read from `source`.
     pub(crate) async fn require_forwarding(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         source: Target<'_>,
         exchange: Option<&AMQPValue>,
     ) -> Result<(), ApiError> {
@@ -371,7 +371,7 @@ impl Caller {
     /// Returns 401, and names the first vhost in which a permission is missing.
     pub(crate) async fn require_all_messages(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         permissions: &[Permission],
     ) -> Result<(), ApiError> {
         self.require_administrator()?;
@@ -395,7 +395,7 @@ impl Caller {
     /// Returns 401 if any other user lacks the permission.
     pub(crate) async fn require_access(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         permission: Permission,
         target: Target<'_>,
     ) -> Result<(), ApiError> {

@@ -3,7 +3,7 @@
 use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 
 use crate::error::ApiError;
 
@@ -49,7 +49,7 @@ impl Credentials {
     ///
     /// # Errors
     /// Returns 401 for a user name and password if only bearer tokens are allowed.
-    pub(crate) fn check_allowed(&self, admin: &dyn Admin) -> Result<(), ApiError> {
+    pub(crate) fn check_allowed(&self, admin: &Operator) -> Result<(), ApiError> {
         if self.name.is_some() && admin.single_sign_on().disables_basic_auth {
             return Err(ApiError::NotAuthorised("HTTP access denied: basic auth disabled".to_owned()));
         }

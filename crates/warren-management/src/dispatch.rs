@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, Request, StatusCode, header};
 use axum::response::Response;
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_broker::audit::Actor;
 use warren_broker::auth::Permission;
 
@@ -169,7 +169,7 @@ async fn authenticate(
 /// # Errors
 /// Returns 401 if a permission is missing, or 404 if the vhost does not exist.
 pub(crate) async fn authorize(
-    admin: &dyn Admin,
+    admin: &Operator,
     route: &Route,
     method: &Method,
     params: &Params,

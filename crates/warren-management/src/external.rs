@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::time::Instant;
 use warren_broker::Principal;
 use warren_broker::access::is_backend_fault;
-use warren_broker::admin::{Admin, AdminError};
+use warren_broker::admin::{AdminError, Operator};
 use warren_broker::auth::Check;
 
 /// How long a UI session or an event stream relies on a login before it repeats the login.
@@ -29,13 +29,13 @@ pub(crate) struct External {
 }
 
 impl External {
-    pub(crate) fn new(admin: &dyn Admin, principal: Principal) -> Self {
+    pub(crate) fn new(admin: &Operator, principal: Principal) -> Self {
         let has_namesake = !principal.has_internal_permissions() && admin.has_user(principal.name());
         Self { principal, has_namesake, vhosts: Mutex::default() }
     }
 
     /// Checks access to one vhost, or to all of them, for later calls of [`Self::can_see`].
-    pub(crate) async fn check_vhosts(&self, admin: &dyn Admin, only: Option<&str>) {
+    pub(crate) async fn check_vhosts(&self, admin: &Operator, only: Option<&str>) {
         let mut names = admin.vhosts();
         names.retain(|name| only.is_none_or(|only| only == name));
         let check = |name: String| async move {
@@ -45,7 +45,7 @@ impl External {
     }
 
     /// Returns whether the user may access a vhost. If the backend fails, its previous decision stands.
-    pub(crate) async fn enters(&self, admin: &dyn Admin, vhost: &str) -> bool {
+    pub(crate) async fn enters(&self, admin: &Operator, vhost: &str) -> bool {
         let known = self.vhosts().get(vhost).copied();
         if let Some((is_allowed, _)) = known.filter(|(_, at)| at.elapsed() < VHOST_RECHECK_INTERVAL) {
             return is_allowed;

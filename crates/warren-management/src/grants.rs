@@ -4,7 +4,7 @@
 //! stand for future ones. Samples miss the entries of a deny list, so a link also needs `Principal::may_extend`.
 
 use warren_broker::access::{Grant, Names, is_backend_fault};
-use warren_broker::admin::{Admin, AdminError, is_internal_queue};
+use warren_broker::admin::{AdminError, Operator, is_internal_queue};
 use warren_broker::auth::{Check, Permission, ResourceKind, Wildcards};
 use warren_broker::interfaces::links::Need;
 
@@ -18,7 +18,7 @@ impl External {
     ///
     /// # Errors
     /// Returns a message for the first vhost or required permission that the backend refuses, or if the backend fails.
-    pub(crate) async fn grant(&self, admin: &dyn Admin, needs: &[Need]) -> Result<Vec<Grant>, String> {
+    pub(crate) async fn grant(&self, admin: &Operator, needs: &[Need]) -> Result<Vec<Grant>, String> {
         let (user, mut grants) = (self.principal.name(), Vec::new());
         for need in needs {
             let vhost = &need.grant.vhost;
@@ -37,7 +37,7 @@ impl External {
     /// Returns whether the user has a permission on all messages of a vhost.
     pub(crate) async fn has_whole_vhost(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         vhost: &str,
         permission: Permission,
     ) -> bool {
@@ -51,7 +51,7 @@ impl External {
             && self.allows(admin, &wanted, &names, Wildcards::default()).await == Ok(true)
     }
 
-    async fn allowed_part(&self, admin: &dyn Admin, wanted: &Grant) -> Result<Vec<Names>, String> {
+    async fn allowed_part(&self, admin: &Operator, wanted: &Grant) -> Result<Vec<Names>, String> {
         let routing_key = matches!(wanted.routing_keys, Some(Names::AllExcept(_)));
         // The names with a prefix are generated, and belong to the link itself.
         let all = Wildcards { name: matches!(wanted.names, Names::AllExcept(_)), routing_key };
@@ -76,7 +76,7 @@ impl External {
     /// Returns whether the user has the permission of `wanted` on all of these names.
     async fn allows(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         wanted: &Grant,
         names: &[String],
         wildcards: Wildcards,
@@ -103,7 +103,7 @@ impl External {
     }
 
     /// A backend's failure is an error, because a link would store a denial permanently.
-    async fn decide(&self, admin: &dyn Admin, check: &Check<'_>) -> Result<bool, String> {
+    async fn decide(&self, admin: &Operator, check: &Check<'_>) -> Result<bool, String> {
         match admin.authorize(&self.principal, check).await {
             Ok(()) => Ok(true),
             Err(AdminError::Refused(error)) if !is_backend_fault(&error) => Ok(false),
@@ -124,7 +124,7 @@ fn samples(names: &Names) -> Vec<String> {
     }
 }
 
-fn existing_names(admin: &dyn Admin, wanted: &Grant) -> Vec<String> {
+fn existing_names(admin: &Operator, wanted: &Grant) -> Vec<String> {
     let vhost = Some(wanted.vhost.as_str());
     match wanted.kind {
         ResourceKind::Queue => {

@@ -1,5 +1,5 @@
 //! The RabbitMQ-compatible HTTP API, the management UI, the health probes and the Prometheus endpoint, all
-//! built on the broker's [`Admin`](warren_broker::admin::Admin) interface.
+//! built on the broker's [`Operator`](warren_broker::admin::Operator).
 //!
 //! A request passes through `server` (connection limits), `pages` (static files), `routes` (the route table),
 //! `dispatch` (authentication, authorization, body limit, audit), `api` (one file per resource) and
@@ -35,7 +35,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use futures_util::future::BoxFuture;
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_broker::interfaces::links::LinkAdmin;
 use warren_broker::interfaces::{LocalClients, WebSocketEndpoint};
 use warren_config::{MetricsLogin, ServerConfig};
@@ -62,7 +62,7 @@ pub type LogLevelSetter = fn(&str) -> Result<(), String>;
 /// probe succeeds, and all other requests get 503.
 #[derive(Clone, Default)]
 pub struct Management {
-    admin: Arc<OnceLock<Arc<dyn Admin>>>,
+    admin: Arc<OnceLock<Arc<Operator>>>,
     links: Arc<OnceLock<&'static dyn LinkAdmin>>,
     listeners: Listeners,
     suspension: Arc<Mutex<Option<&'static str>>>,
@@ -105,7 +105,7 @@ impl Management {
     }
 
     /// Sets the broker and its links. Only the first call has an effect.
-    pub fn attach(&self, admin: Arc<dyn Admin>, links: &'static dyn LinkAdmin) {
+    pub fn attach(&self, admin: Arc<Operator>, links: &'static dyn LinkAdmin) {
         self.stats.problems.attach(Arc::clone(&admin), Arc::clone(&self.stats.queues));
         self.report_findings(&admin);
         if self.links.set(links).is_err() || self.admin.set(admin).is_err() {
@@ -190,7 +190,7 @@ impl Management {
     }
 
     /// Lets the broker include this node's findings in its status, where other nodes read them.
-    fn report_findings(&self, admin: &Arc<dyn Admin>) {
+    fn report_findings(&self, admin: &Arc<Operator>) {
         // The broker owns the callback, so a strong reference would keep it alive.
         let weak = Arc::downgrade(admin);
         let (listeners, suspension) = (self.listeners.clone(), Arc::clone(&self.suspension));
@@ -215,7 +215,7 @@ impl Management {
     }
 
     /// Returns the broker, or a 503 error while the node is starting.
-    fn running(&self) -> Result<&Arc<dyn Admin>, ApiError> {
+    fn running(&self) -> Result<&Arc<Operator>, ApiError> {
         self.admin().ok_or_else(|| ApiError::Unavailable("the node is starting".to_owned()))
     }
 
@@ -223,7 +223,7 @@ impl Management {
         self.links.get().copied().ok_or_else(|| ApiError::Unavailable("the node is starting".to_owned()))
     }
 
-    fn admin(&self) -> Option<&Arc<dyn Admin>> {
+    fn admin(&self) -> Option<&Arc<Operator>> {
         self.admin.get()
     }
 }

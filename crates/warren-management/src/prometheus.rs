@@ -20,7 +20,7 @@ mod streams;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use warren_broker::admin::{Admin, Traffic};
+use warren_broker::admin::{Operator, Traffic};
 
 pub(crate) use self::access::LOGIN_REQUIRED;
 pub(crate) use self::pages::Pages;
@@ -63,7 +63,7 @@ impl View {
 
 /// Renders a metrics page.
 pub(crate) async fn page(
-    admin: &dyn Admin,
+    admin: &Operator,
     directory: &Arc<Directory>,
     problems: &Problems,
     view: &View,
@@ -143,7 +143,7 @@ pub(crate) async fn page(
 
 /// Writes the info metrics that identify the build and the node. Dashboards join most queries on
 /// `rabbitmq_identity_info`.
-fn identity(page: &mut Page, admin: &dyn Admin, view: &View) {
+fn identity(page: &mut Page, admin: &Operator, view: &View) {
     let (node, cluster) = (admin.node_name(), admin.cluster_name());
     page.info(
         "warren_build_info",
@@ -182,7 +182,7 @@ fn identity(page: &mut Page, admin: &dyn Admin, view: &View) {
     );
 }
 
-fn cluster_metrics(page: &mut Page, admin: &dyn Admin) {
+fn cluster_metrics(page: &mut Page, admin: &Operator) {
     let nodes = admin.nodes();
     let this = nodes.iter().find(|node| node.this);
     page.gauge("warren_nodes", "Nodes in the cluster.", nodes.len() as u64);
@@ -290,7 +290,7 @@ fn session_eviction_metrics(page: &mut Page, done: &Traffic) {
     page.single("warren_mqtt_session_messages_evicted_total", help, done.evict_session_messages);
 }
 
-fn quota_metrics(page: &mut Page, admin: &dyn Admin) {
+fn quota_metrics(page: &mut Page, admin: &Operator) {
     let quotas = admin.quotas();
     let label = |vhost: &str| format!("vhost=\"{}\"", escape_label(vhost));
     let blocked = quotas.iter().map(|one| (label(&one.vhost), u64::from(one.blocking_limit.is_some())));
@@ -301,7 +301,7 @@ fn quota_metrics(page: &mut Page, admin: &dyn Admin) {
     page.rows("warren_vhost_limit_bytes", "The virtual host's max-bytes limit.", limits);
 }
 
-fn alarm_metrics(page: &mut Page, admin: &dyn Admin) {
+fn alarm_metrics(page: &mut Page, admin: &Operator) {
     let nodes = admin.nodes();
     let troubles = nodes.iter().flat_map(|node| {
         let labels = |kind| (format!("node=\"{}\",kind=\"{kind}\"", escape_label(&node.name)), 1);

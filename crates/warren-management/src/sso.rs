@@ -6,7 +6,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use serde_json::Value;
 use warren_api::{LoginChallenge, LoginMethods, LoginProvider, ProviderTokens};
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_broker::auth::{Refusal, SignOnProvider};
 
 use crate::credentials::Credentials;
@@ -82,7 +82,7 @@ fn describe(provider: &SignOnProvider) -> LoginProvider {
     }
 }
 
-async fn request_tokens(admin: &dyn Admin, body: &Object) -> Result<ProviderTokens, ApiError> {
+async fn request_tokens(admin: &Operator, body: &Object) -> Result<ProviderTokens, ApiError> {
     let id = body.text("resource_server")?.unwrap_or_default();
     let provider = admin.single_sign_on().providers.iter().find(|provider| provider.id == id);
     let provider = provider.ok_or_else(|| ApiError::BadRequest("unknown resource_server".to_owned()))?;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_broker::admin::{Admin, AdminError, Role};
+use warren_broker::admin::{AdminError, Operator, Role};
 use warren_broker::auth::{Chain, Login};
 use warren_broker::{Broker, BrokerConfig, Node};
 use warren_links::LinkOperations;
@@ -92,12 +92,12 @@ impl RequiredDefinitions {
                 );
                 continue;
             }
-            if is_import_skipped(&*admin) {
+            if is_import_skipped(&admin) {
                 return Ok(());
             }
             if let Ok(()) | Err(AdminError::NotFound) = admin.delete_user(PLACEHOLDER_USER).await {
                 match warren_management::load_definitions(
-                    &*admin,
+                    &admin,
                     &LinkOperations,
                     &documents,
                     self.skip_if_unchanged,
@@ -109,7 +109,7 @@ impl RequiredDefinitions {
                     Err((_, ImportFailure::Unavailable(reason))) => {
                         tracing::warn!(reason, "failed to import definitions; retrying");
                     }
-                    Err(_) if is_import_skipped(&*admin) => return Ok(()),
+                    Err(_) if is_import_skipped(&admin) => return Ok(()),
                     Err((index, ImportFailure::Refused(reason))) => {
                         let path = self.files.get(index).map_or(Path::new(""), |(path, _)| path);
                         return Err(ImportError::new(path, reason));
@@ -129,7 +129,7 @@ impl RequiredDefinitions {
 
 /// Returns whether the cluster's role rules out an import, and logs that. A standby gets its definitions from its
 /// primary.
-fn is_import_skipped(admin: &dyn Admin) -> bool {
+fn is_import_skipped(admin: &Operator) -> bool {
     let (role, _) = admin.standby_role();
     if role != Role::Primary {
         tracing::info!(
@@ -168,10 +168,10 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, ImportError> {
 
 /// Imports the file of the `definitions` setting as soon as the node is ready. If the file is invalid, the node
 /// continues without it.
-pub(crate) async fn import_in_background(management: Management, admin: Arc<dyn Admin>, document: Vec<u8>) {
+pub(crate) async fn import_in_background(management: Management, admin: Arc<Operator>, document: Vec<u8>) {
     loop {
         // Until the node is ready, it may not know the cluster's role.
-        if admin.ready().is_ok() && is_import_skipped(&*admin) {
+        if admin.ready().is_ok() && is_import_skipped(&admin) {
             return;
         }
         match management.import_if_changed(&document).await {
@@ -181,7 +181,7 @@ pub(crate) async fn import_in_background(management: Management, admin: Arc<dyn 
                 tracing::debug!(reason, "waiting for the cluster to import definitions");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            Err(ImportFailure::Refused(_)) if is_import_skipped(&*admin) => return,
+            Err(ImportFailure::Refused(_)) if is_import_skipped(&admin) => return,
             Err(ImportFailure::Refused(reason)) => {
                 return tracing::error!(reason, "failed to import definitions");
             }
@@ -206,7 +206,7 @@ pub(crate) fn warn_about_guest(broker: &Broker) {
 }
 
 /// Logs each policy that may match other queues than it would in RabbitMQ, as soon as the node is ready.
-pub(crate) async fn warn_about_legacy_policies(admin: Arc<dyn Admin>) {
+pub(crate) async fn warn_about_legacy_policies(admin: Arc<Operator>) {
     while admin.ready().is_err() {
         tokio::time::sleep(RETRY_DELAY).await;
     }

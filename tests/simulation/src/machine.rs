@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use warren_broker::admin::{Admin, NodeChange};
+use warren_broker::admin::{NodeChange, Operator};
 use warren_broker::{BrokerConfig, Checkpoints, MemoryWatermark, Node, SimulatedWorld};
 use warren_config::{GatewayConfig, Protocol};
 use warren_links::Links;
@@ -359,7 +359,7 @@ impl Machine {
     }
 
     /// Runs an operator's task on this node, if it is up.
-    pub(crate) fn with_admin<F>(&self, task: impl FnOnce(Arc<dyn Admin>) -> F)
+    pub(crate) fn with_admin<F>(&self, task: impl FnOnce(Arc<Operator>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {

@@ -9,7 +9,7 @@ use warren_auth::Permission;
 use warren_types::{AMQPValue, FieldTable, QueueSettings};
 
 use crate::access::{Delegation, Grant, Names};
-use crate::operator::admin::{Admin, AdminError, ParameterRecord, UserInfo};
+use crate::operator::admin::{AdminError, Operator, ParameterRecord, UserInfo};
 
 /// The runtime parameter component for shovels.
 pub const SHOVEL: &str = "shovel";
@@ -134,7 +134,7 @@ pub trait LinkAdmin: Send + Sync {
     /// Returns an error message if a valid parameter exceeds this node's limits, or if `owner` may not use its URIs.
     fn refusal(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         owner: &Owner,
         component: &str,
         vhost: &str,
@@ -142,7 +142,7 @@ pub trait LinkAdmin: Send + Sync {
     ) -> Option<String>;
 
     /// Returns the permissions that a valid parameter's links need from their owner.
-    fn needs(&self, admin: &dyn Admin, component: &str, vhost: &str, value: &Value) -> Vec<Need>;
+    fn needs(&self, admin: &Operator, component: &str, vhost: &str, value: &Value) -> Vec<Need>;
 
     /// Validates a parameter's value, and returns all errors with RabbitMQ's texts.
     fn validate_definition(&self, component: &str, name: &str, value: &Value) -> Vec<String>;
@@ -157,7 +157,7 @@ pub trait LinkAdmin: Send + Sync {
     /// Returns an [`AdminError`] if a write fails. The caller must not set the parameter in that case.
     async fn bind_owner(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         owner: &Owner,
         definition: &ParameterRecord,
     ) -> Result<(), AdminError>;
@@ -169,7 +169,7 @@ pub trait LinkAdmin: Send + Sync {
     /// Returns an [`AdminError`] if the write fails. The caller must not set the parameter in that case.
     async fn start_generation(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         component: &str,
         vhost: &str,
         name: &str,
@@ -177,34 +177,34 @@ pub trait LinkAdmin: Send + Sync {
 
     /// Returns the status of all links in the format of RabbitMQ's API. The `component` field holds the kind of
     /// link, such as `shovel` or `federation`. A link that no node is running is reported as starting.
-    async fn reports(&self, admin: &dyn Admin) -> Vec<Map<String, Value>>;
+    async fn reports(&self, admin: &Operator) -> Vec<Map<String, Value>>;
 
     /// Waits until no node runs an outdated definition of a shovel that was just changed or deleted. As in RabbitMQ, the
     /// old shovel then takes no message that is published after the response. Does nothing for other components.
     ///
     /// The wait is limited, and does not cover nodes that are unreachable.
-    async fn wait_for_old_shovel(&self, admin: &dyn Admin, component: &str, vhost: &str, name: &str);
+    async fn wait_for_old_shovel(&self, admin: &Operator, component: &str, vhost: &str, name: &str);
 
     /// Restarts a shovel on whichever node runs it. Returns false if it does not exist.
     ///
     /// # Errors
     /// Returns an [`AdminError`] if the cluster did not record the request.
-    async fn restart_shovel(&self, admin: &dyn Admin, vhost: &str, name: &str) -> Result<bool, AdminError>;
+    async fn restart_shovel(&self, admin: &Operator, vhost: &str, name: &str) -> Result<bool, AdminError>;
 
     /// Restarts the federation link with this short id. Returns false if the vhost has no such link.
     ///
     /// # Errors
     /// Returns an [`AdminError`] if the cluster did not record the request.
-    async fn restart_link(&self, admin: &dyn Admin, vhost: &str, short: &str) -> Result<bool, AdminError>;
+    async fn restart_link(&self, admin: &Operator, vhost: &str, short: &str) -> Result<bool, AdminError>;
 
     /// Returns a snapshot of the owners of all link parameters. A value other than the stored one has no owner.
-    fn owners(&self, admin: &dyn Admin) -> Owners;
+    fn owners(&self, admin: &Operator) -> Owners;
 
     /// Returns the migration in progress, including the old broker's credentials and without its `links`.
     /// `reports` is the result of [`Self::reports`].
     fn migration(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         reports: &[Map<String, Value>],
         with_imported: bool,
     ) -> Option<Migration>;
@@ -213,10 +213,10 @@ pub trait LinkAdmin: Send + Sync {
     ///
     /// # Errors
     /// Returns [`AdminError::NotFound`] if there is no such migration or queue, or another [`AdminError`] if a write fails.
-    async fn migrate(&self, admin: &dyn Admin, change: MigrationChange<'_>) -> Result<(), AdminError>;
+    async fn migrate(&self, admin: &Operator, change: MigrationChange<'_>) -> Result<(), AdminError>;
 
     /// Compares a queue's settings on the old broker with those that it would have on this cluster.
-    async fn check_queue(&self, admin: &dyn Admin, queue: QueueToMigrate<'_>) -> QueueCheck;
+    async fn check_queue(&self, admin: &Operator, queue: QueueToMigrate<'_>) -> QueueCheck;
 }
 
 /// A validated request of `warren migrate`. A queue is given as its virtual host and its name.

@@ -17,7 +17,7 @@ use warren_types::{NodeId, text};
 
 use super::identity;
 use crate::context::Broker;
-use crate::operator::admin::{Admin, AdminError, Password, PermissionInfo};
+use crate::operator::admin::{AdminError, Operator, Password, PermissionInfo};
 
 /// The name of the file in the data directory that holds the hash of the last seen credentials.
 const CREDENTIALS_HASH_FILE: &str = "default-user";
@@ -64,7 +64,7 @@ enum SyncError {
 }
 
 /// Watches the credentials until the future is dropped.
-pub(super) async fn sync(broker: Arc<Broker>, admin: Arc<dyn Admin>, files: CredentialFiles) {
+pub(super) async fn sync(broker: Arc<Broker>, admin: Arc<Operator>, files: CredentialFiles) {
     let config = broker.config();
     let configured =
         Credentials { user: config.default_user.clone(), password: config.default_password.clone() };
@@ -96,7 +96,7 @@ pub(super) async fn sync(broker: Arc<Broker>, admin: Arc<dyn Admin>, files: Cred
 
 /// Returns `false` if a change must wait until the cluster serves clients. The first credentials are recorded in any
 /// role, or a change during a hold would be mistaken for them.
-async fn apply(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) -> Result<bool, SyncError> {
+async fn apply(broker: &Broker, admin: &Operator, credentials: &Credentials) -> Result<bool, SyncError> {
     let (directory, node) = (broker.config().data_dir.clone(), broker.node());
     let record = format!("{:016x} {}", node.0, credentials.hash(node));
     let file = directory.join(CREDENTIALS_HASH_FILE);
@@ -130,7 +130,7 @@ fn interrupted(error: impl std::fmt::Display) -> std::io::Error {
 }
 
 /// Sets the password of an existing user, or creates the user with the configured tags and permissions.
-async fn set_user(broker: &Broker, admin: &dyn Admin, credentials: &Credentials) -> Result<(), AdminError> {
+async fn set_user(broker: &Broker, admin: &Operator, credentials: &Credentials) -> Result<(), AdminError> {
     let Credentials { user, password } = credentials;
     let existing = admin.users().into_iter().find(|existing| existing.name == *user);
     let is_new = existing.is_none();

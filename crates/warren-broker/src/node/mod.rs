@@ -48,7 +48,6 @@ use crate::context::{Broker, SHUTDOWN_REASON, background};
 use crate::interfaces::address;
 use crate::limits::slow_consumers;
 use crate::operator::Operator;
-use crate::operator::admin::Admin;
 use crate::operator::topology::Topology;
 use crate::queues::saved_files;
 use crate::random::random;
@@ -307,8 +306,8 @@ impl Node {
 
     /// The operator interface.
     #[must_use]
-    pub fn admin(&self) -> Arc<dyn Admin> {
-        Arc::clone(&self.admin) as Arc<dyn Admin>
+    pub fn admin(&self) -> Arc<Operator> {
+        Arc::clone(&self.admin)
     }
 
     /// Applies changes of the default user's credentials to the cluster until the node stops.

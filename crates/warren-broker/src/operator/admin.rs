@@ -1,18 +1,13 @@
-//! The operator interface on which the HTTP API is built. It returns plain values, which the API converts to
-//! RabbitMQ's format.
+//! [`Operator`], on which the HTTP API is built, and the plain values that it takes and returns. The API converts them
+//! to RabbitMQ's format.
 
-mod alterations;
 mod backups;
 mod census;
 mod check;
 mod clients;
-mod compaction;
-mod diagnostics;
 mod figures;
 mod find;
-mod groups;
 mod history;
-mod joining;
 mod links;
 mod logins;
 mod messages;
@@ -20,78 +15,70 @@ mod preview;
 mod replay;
 mod settings;
 mod standby;
-mod streams;
-mod timelines;
-mod unshipped;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use warren_types::groups::GroupBy;
 use warren_types::{FieldTable, NodeId, QueueSpec, ShardId};
 
 pub use warren_api::calls::{Attempt, NodeStatus, ProcessStats, ReplicaLag};
+pub use warren_catalogue::is_stream;
+pub use warren_catalogue::{Alteration, OLD_DECLARATIONS_MAX};
 pub use warren_catalogue::{Pattern, RESTORED_AS, SHARD_COUNT_MAX, desired_arguments};
 pub use warren_message::to_table as properties_table;
+pub use warren_proto::catalogue::{AlterQueue, OldDeclaration};
+pub use warren_proto::operate::UnshippedMessage;
 pub use warren_proto::session::{Detail, QueueCounters};
-
-pub use self::alterations::{AlterQueue, Alteration, Alterations, OLD_DECLARATIONS_MAX, OldDeclaration};
-pub use self::backups::{BackupInfo, Backups};
-pub use self::census::{
-    CatalogueReader, Census, Counts, CountsTimeout, DeadLetterTarget, OfflineSession, QueueChanges,
-    QueueCursor,
+pub use warren_proto::stream::{
+    Activity as StreamActivity, Consumer as StreamConsumerInfo, Owner as StreamOwner,
+    Publisher as StreamPublisherInfo, Reference as StreamReference, Status as StreamInfo,
 };
+pub use warren_raft::CompactionProgress;
+
+pub use self::backups::BackupInfo;
+pub use self::census::{Counts, CountsTimeout, DeadLetterTarget, OfflineSession, QueueChanges, QueueCursor};
 pub use self::check::{check_exchange, check_policy, check_queue};
 pub use self::clients::{
-    AfterGet, ChannelInfo, Clients, ConnectionInfo, ConsumerInfo, FetchedMessageInfo, Flow, HeldDeliveries,
+    AfterGet, ChannelInfo, ConnectionInfo, ConsumerInfo, FetchedMessageInfo, Flow, HeldDeliveries,
     PublishInfo, SocketStats, Traffic,
 };
-pub use self::compaction::{Compaction, CompactionProgress};
-pub use self::diagnostics::{Diagnostics, FindingReporter, MemoryHolder};
 pub use self::figures::{
-    COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, ConsumerMetrics, DeathsByReason, ExchangeFlow, Metrics,
+    COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, ConsumerMetrics, DeathsByReason, ExchangeFlow,
     NodeMetrics, ProtocolMetrics, QuotaStatus, SIZE_BOUNDS, Sizes, StoreMetrics, Totals, TotalsByType, Usage,
     VhostFlow, WaitTimes,
 };
 pub use self::find::{
-    Find, FindCursor, FindScope, FindStage, Finder, Found, MessageHolder, Place, QueuedMatch, SearchedQueue,
+    Find, FindCursor, FindScope, FindStage, Found, MessageHolder, Place, QueuedMatch, SearchedQueue,
 };
-pub use self::groups::Groups;
 pub use self::history::{
-    DeletedQueue, Deletion, EntryCounts, History, HistoryEntry, HistoryErased, HistoryFilter, HistoryListing,
+    DeletedQueue, Deletion, EntryCounts, HistoryEntry, HistoryErased, HistoryFilter, HistoryListing,
     HistoryQuery, HistorySummary, Intervals, PinnedSelection, RemovalCount, ReplayCursor, ReplayProgress,
     ReplayRequest, Restorable, Undeleted,
 };
-pub use self::joining::Joining;
-pub use self::links::{LinkReporter, Links, PlannedQueue, settings_under_policy};
-pub use self::logins::{AUTH_CACHE_PARAMETER, Logins, OldPasswordInfo};
+pub use self::links::{LinkReporter, PlannedQueue, settings_under_policy};
+pub use self::logins::{AUTH_CACHE_PARAMETER, OldPasswordInfo};
 pub use self::messages::{
-    Browse, Browsed, BrowsedMessage, MessageState, Messages, MoveRequest, MoveTo, Moved, Removal, RouteInfo,
+    Browse, Browsed, BrowsedMessage, MessageState, Move, MoveTo, Moved, Removal, RouteInfo,
 };
 pub use self::preview::{
-    Action, ChangedQueues, Command, Effects, Explanation, Loss, PolicyChange, Preview, Previews, Risk,
-    SettingChange, SettingSource, SettingValue, SourcedValue, UnappliedPolicy, binding_command,
-    exchange_command, queue_command,
+    Action, ChangedQueues, Command, Effects, Explanation, Loss, PolicyChange, Preview, Risk, SettingChange,
+    SettingSource, SettingValue, SourcedValue, UnappliedPolicy, binding_command, exchange_command,
+    queue_command,
 };
-pub use self::replay::{Replay, ReplayMessage};
+pub use self::replay::ReplayMessage;
 pub use self::settings::{
-    LOG_FORMAT, LogFormats, ParameterRecord, Settings, TopicPermissionRecord, UPGRADE_HOLD, UserLimits,
-    VhostLimits, VhostMetadata,
+    LOG_FORMAT, LogFormats, ParameterRecord, TopicPermissionRecord, UPGRADE_HOLD, UserLimits, VhostLimits,
+    VhostMetadata,
 };
-pub use self::standby::{
-    PairingOptions, Promotion, Role, Stage, Standby, StandbyPeer, StandbyStatus, Verification,
-};
-pub use self::streams::{
-    StreamActivity, StreamConsumerInfo, StreamInfo, StreamOwner, StreamPublisherInfo, StreamReference,
-    Streams, is_stream,
-};
-pub use self::timelines::{Timeline, Timelines};
-pub use self::unshipped::{Unshipped, UnshippedMessage, UnshippedPage};
+pub use self::standby::{PairingOptions, Promotion, Role, Stage, StandbyPeer, StandbyStatus, Verification};
+pub use super::{CatalogueReader, Operator};
 pub use crate::client::streams::super_streams::SuperStreamError;
+pub use crate::context::FindingReporter;
+pub use crate::context::memory_account::MemoryHolder;
 pub use crate::messages::history::Purge;
+pub use crate::standby::unshipped::UnshippedPage;
+pub use crate::timeline::Timeline;
 
-use crate::audit::Audit;
 pub use crate::cluster::requests::AdminError;
 use crate::limits::alarms::AlarmSet;
 pub use crate::limits::troubles::HealthReport;
@@ -340,151 +327,4 @@ pub struct PermissionInfo {
     pub write: String,
     /// A pattern for the resources that the user may read from.
     pub read: String,
-}
-
-/// The operator interface of a node.
-#[async_trait]
-pub trait Admin:
-    Settings
-    + Alterations
-    + Clients
-    + Messages
-    + Finder
-    + Groups
-    + History
-    + Metrics
-    + Backups
-    + Census
-    + Compaction
-    + Diagnostics
-    + Joining
-    + Links
-    + Logins
-    + Previews
-    + Standby
-    + Streams
-    + Timelines
-    + Unshipped
-    + Replay
-    + Send
-    + Sync
-    + 'static
-{
-    /// This node's name.
-    fn node_name(&self) -> String;
-    /// The cluster's name.
-    fn cluster_name(&self) -> String;
-    /// Returns the Warren version.
-    fn version(&self) -> &'static str {
-        env!("CARGO_PKG_VERSION")
-    }
-    /// Waits until every connected node has caught up with this node's catalogue, so that an operator who
-    /// queries another node next sees the change.
-    async fn wait_for_catalogue_sync(&self) {}
-    /// Checks that this node can serve clients and can reach a quorum.
-    fn ready(&self) -> Result<(), String>;
-    /// Checks an internal user's password, and returns the user's tags if it is correct.
-    fn login(&self, user: &str, password: &[u8]) -> Option<Vec<String>>;
-    /// This node's audit log.
-    fn audit(&self) -> &Audit;
-    /// Returns the login attempt counters of the named node. If `forget` is true, the counters are then
-    /// reset.
-    async fn login_attempts(
-        &self,
-        node: &str,
-        by_source: bool,
-        forget: bool,
-    ) -> Result<Vec<Attempt>, AdminError>;
-    /// Statistics of this node's process and machine.
-    fn local_process_stats(&self) -> ProcessStats;
-    /// Replaces this node's memory watermark and disk limit, in bytes, until it restarts.
-    fn set_alarm_limits(&self, memory: Option<u64>, disk: Option<u64>);
-    /// The statistics of this node and of every node that responds.
-    async fn process_stats(&self) -> Vec<(NodeId, ProcessStats)>;
-    /// Maximum number of client connections on this node.
-    fn connections_max(&self) -> usize;
-    /// The SASL mechanisms that this node offers.
-    fn mechanisms(&self) -> Mechanisms;
-    /// Lists the nodes of the cluster.
-    fn nodes(&self) -> Vec<NodeInfo>;
-    /// Lists the Raft groups, including the metadata group.
-    fn shards(&self) -> Vec<ShardInfo>;
-    /// The status of every node that responds, including this one. Nodes of release 0.1.0 do not respond.
-    async fn node_statuses(&self) -> HashMap<NodeId, NodeStatus>;
-    /// Sets the protocols that this node reports in its status.
-    fn set_listener_protocols(&self, protocols: Vec<String>);
-    /// This node's connections.
-    fn connections(&self) -> Vec<ConnectionInfo>;
-    /// Returns one queue with its statistics.
-    async fn queue(&self, vhost: &str, name: &str) -> Option<QueueInfo>;
-    /// Lists the queue definitions of one virtual host, or of all. Sorted by virtual host and name.
-    fn queue_specs(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>> {
-        self.reader().queue_specs(vhost)
-    }
-    /// Lists the names of all virtual hosts.
-    fn vhosts(&self) -> Vec<String>;
-    /// Lists the exchanges of one virtual host, or of all.
-    fn exchanges(&self, vhost: Option<&str>) -> Vec<ExchangeInfo>;
-    /// Lists all users.
-    fn users(&self) -> Vec<UserInfo>;
-    /// Lists the permissions of all users.
-    fn permissions(&self) -> Vec<PermissionInfo>;
-    /// Creates a virtual host and grants `user`, if any, full permissions in it. Returns whether the virtual
-    /// host is new.
-    async fn create_vhost(&self, name: &str, user: Option<&str>) -> Result<bool, AdminError>;
-    /// Deletes a virtual host with everything in it.
-    async fn delete_vhost(&self, name: &str) -> Result<(), AdminError>;
-    /// Creates or updates a user, and returns whether the user is new.
-    async fn put_user(&self, name: &str, password: Password, tags: Vec<String>) -> Result<bool, AdminError>;
-    /// Deletes a user.
-    async fn delete_user(&self, name: &str) -> Result<(), AdminError>;
-    /// Sets a user's permissions in a virtual host. Returns true if the user had none there before.
-    async fn set_permissions(&self, permission: PermissionInfo) -> Result<bool, AdminError>;
-    /// Removes the user's permissions in the virtual host.
-    async fn clear_permissions(&self, vhost: &str, user: &str) -> Result<(), AdminError>;
-    /// Declares a queue, and returns whether it is new.
-    async fn declare_queue(
-        &self,
-        vhost: &str,
-        name: &str,
-        durable: bool,
-        auto_delete: bool,
-        arguments: FieldTable,
-    ) -> Result<bool, AdminError>;
-    /// Deletes a queue.
-    async fn delete_queue(
-        &self,
-        vhost: &str,
-        name: &str,
-        if_unused: bool,
-        if_empty: bool,
-    ) -> Result<(), AdminError>;
-    /// Deletes a queue that a set of definitions lacks, but keeps its parked messages. If `is_conditional`, the queue must
-    /// be unused and empty.
-    async fn prune_queue(&self, vhost: &str, name: &str, is_conditional: bool) -> Result<(), AdminError>;
-    /// Removes a queue's ready messages, as a part of `purge`.
-    async fn purge_queue(&self, vhost: &str, name: &str, purge: &mut Purge) -> Result<(), AdminError>;
-    /// Declares an exchange, and returns whether it is new.
-    async fn declare_exchange(&self, exchange: ExchangeInfo) -> Result<bool, AdminError>;
-    /// Deletes an exchange.
-    async fn delete_exchange(&self, vhost: &str, name: &str, if_unused: bool) -> Result<(), AdminError>;
-    /// Creates a binding, and returns whether it is new.
-    async fn bind(&self, binding: BindingInfo) -> Result<bool, AdminError>;
-    /// Removes a binding.
-    async fn unbind(&self, binding: BindingInfo) -> Result<(), AdminError>;
-    /// Lists the policies or operator policies of one virtual host, or of all.
-    fn policies(&self, vhost: Option<&str>, operator: bool) -> Vec<PolicyInfo>;
-    /// Lists the sorted names of all user policies that match an object. Returns `None` if the queue does not exist.
-    fn matching_policies(&self, vhost: &str, object: Resource<'_>) -> Option<Vec<String>>;
-    /// Creates or updates a policy, and returns whether it is new.
-    async fn put_policy(&self, policy: PolicyInfo) -> Result<bool, AdminError>;
-    /// Creates or updates several policies. Those of one virtual host take effect together.
-    async fn put_policies(&self, policies: Vec<PolicyInfo>) -> Result<(), AdminError>;
-    /// Deletes a policy.
-    async fn delete_policy(&self, vhost: &str, name: &str, operator: bool) -> Result<(), AdminError>;
-    /// Drains, undrains, removes or replaces the node with this name or ID. Replicas and leaders move
-    /// asynchronously. The node's `duty`, `replicas` and `moving` fields show the progress.
-    async fn change_node(&self, node: &str, change: NodeChange) -> Result<(), AdminError>;
-    /// Adds shards until the cluster has `total`. The new shards start asynchronously.
-    async fn set_shard_count(&self, total: u32) -> Result<(), AdminError>;
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use warren_api::calls::{
     ChannelCounts, CloseConnection, CloseConnections, ConnectionFilter, Flow, GetFlow, ListConnections,
     Traffic,
@@ -19,7 +19,7 @@ use warren_types::{
 };
 
 use super::Operator;
-use super::admin::{AdminError, AfterGet, Clients, ConnectionInfo, FetchedMessageInfo, PublishInfo, Usage};
+use super::admin::{AdminError, AfterGet, ConnectionInfo, FetchedMessageInfo, PublishInfo, Usage};
 use super::node_requests::{close, list};
 use super::trace::{TracedAction, is_traced, send_trace};
 use crate::client::caller::{Caller, locked};
@@ -38,146 +38,166 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum total size of the message bodies that one get request returns.
 const GET_MAX_BYTES: usize = 64 * 1024 * 1024;
 
-#[async_trait]
-impl Clients for Operator {
-    async fn all_connections(&self, detailed: bool) -> Vec<ConnectionInfo> {
-        self.list_connections(detailed, &[]).await
+impl Operator {
+    /// Lists the connections of all nodes that respond, grouped by node and ordered by connection ID. If
+    /// `detailed` is true, their channels and consumers are included.
+    pub fn all_connections(&self, detailed: bool) -> BoxFuture<'_, Vec<ConnectionInfo>> {
+        Box::pin(async move { self.list_connections(detailed, &[]).await })
     }
 
-    async fn consuming_connections(&self, queues: &[QueueId]) -> Vec<ConnectionInfo> {
-        if queues.is_empty() { Vec::new() } else { self.list_connections(true, queues).await }
-    }
-
-    async fn local_connections(&self, detailed: bool) -> Vec<ConnectionInfo> {
-        list(&self.broker, detailed, &[]).await
-    }
-
-    fn local_traffic(&self) -> Flow {
-        self.broker.clients.traffic().snapshot()
-    }
-
-    async fn flow(&self) -> Flow {
-        self.call_all(GetFlow {}).await.into_iter().fold(Flow::default(), |sum, (_, one)| Flow {
-            total: sum.total.saturating_add(one.total),
-            recent: sum.recent.saturating_add(one.recent),
-            recent_ms: sum.recent_ms.max(one.recent_ms),
+    /// Lists the connections that have consumed from one of `queues`, with their channels and consumers.
+    pub fn consuming_connections<'a>(&'a self, queues: &'a [QueueId]) -> BoxFuture<'a, Vec<ConnectionInfo>> {
+        Box::pin(async move {
+            if queues.is_empty() { Vec::new() } else { self.list_connections(true, queues).await }
         })
     }
 
-    async fn close_connection(&self, name: &str, reason: &str) -> bool {
-        if close(&self.broker, name, reason) {
-            return true;
-        }
-        let request = CloseConnection { name: name.to_owned(), reason: reason.to_owned() };
-        self.call_all(request).await.iter().any(|(_, is_found)| *is_found)
+    /// Lists this node's connections like [`Self::all_connections`].
+    pub fn local_connections(&self, detailed: bool) -> BoxFuture<'_, Vec<ConnectionInfo>> {
+        Box::pin(async move { list(&self.broker, detailed, &[]).await })
     }
 
-    async fn get_messages(
-        &self,
-        user: &str,
-        vhost: &str,
-        queue: &str,
+    /// The traffic counters of this node's clients.
+    pub fn local_traffic(&self) -> Flow {
+        self.broker.clients.traffic().snapshot()
+    }
+
+    /// Returns the client traffic counters, summed over all nodes that respond.
+    pub fn flow(&self) -> BoxFuture<'_, Flow> {
+        Box::pin(async move {
+            self.call_all(GetFlow {}).await.into_iter().fold(Flow::default(), |sum, (_, one)| Flow {
+                total: sum.total.saturating_add(one.total),
+                recent: sum.recent.saturating_add(one.recent),
+                recent_ms: sum.recent_ms.max(one.recent_ms),
+            })
+        })
+    }
+
+    /// Closes the named connection, on any node, with reply code 320 and the given reason. Returns false if
+    /// the connection does not exist.
+    pub fn close_connection<'a>(&'a self, name: &'a str, reason: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            if close(&self.broker, name, reason) {
+                return true;
+            }
+            let request = CloseConnection { name: name.to_owned(), reason: reason.to_owned() };
+            self.call_all(request).await.iter().any(|(_, is_found)| *is_found)
+        })
+    }
+
+    /// Fetches up to `count` messages from a queue, one at a time. The caller must already have checked the
+    /// user's permissions.
+    pub fn get_messages<'a>(
+        &'a self,
+        user: &'a str,
+        vhost: &'a str,
+        queue: &'a str,
         count: u32,
         after: AfterGet,
-    ) -> Result<Vec<FetchedMessageInfo>, AdminError> {
-        let spec = self.find(vhost, queue)?;
-        check_gettable(&spec)?;
-        self.broker.check_admitting()?;
-        let mut got = Vec::new();
-        let mut positions = Vec::new();
-        let mut bytes = 0;
-        let mut failed = None;
-        let mut counts = ChannelCounts::default();
-        let traced = is_traced(&self.broker.catalogue().read(), vhost);
-        let mut traced_messages = Vec::new();
-        let ack_mode = if after == AfterGet::Ack { AckMode::Automatic } else { AckMode::Manual };
-        while got.len() < count as usize && bytes < GET_MAX_BYTES {
-            match self
-                .ask(
-                    spec.host,
-                    SessionRequest::Get {
-                        queue: spec.id,
-                        ack_mode,
-                        user: crate::audit::Actor::for_history(user.into()),
-                    },
-                )
-                .await
-            {
-                Some(SessionResponse::Got { delivery: Some(delivery), remaining }) => {
-                    let mut message = delivery.message;
-                    warren_message::amqp10::to_amqp_091(&mut message);
-                    bytes += message.body.len();
-                    positions.push(delivery.position);
-                    match ack_mode {
-                        AckMode::Automatic => counts.get_no_ack += 1,
-                        AckMode::Manual => counts.get += 1,
+    ) -> BoxFuture<'a, Result<Vec<FetchedMessageInfo>, AdminError>> {
+        Box::pin(async move {
+            let spec = self.find(vhost, queue)?;
+            check_gettable(&spec)?;
+            self.broker.check_admitting()?;
+            let mut got = Vec::new();
+            let mut positions = Vec::new();
+            let mut bytes = 0;
+            let mut failed = None;
+            let mut counts = ChannelCounts::default();
+            let traced = is_traced(&self.broker.catalogue().read(), vhost);
+            let mut traced_messages = Vec::new();
+            let ack_mode = if after == AfterGet::Ack { AckMode::Automatic } else { AckMode::Manual };
+            while got.len() < count as usize && bytes < GET_MAX_BYTES {
+                match self
+                    .ask(
+                        spec.host,
+                        SessionRequest::Get {
+                            queue: spec.id,
+                            ack_mode,
+                            user: crate::audit::Actor::for_history(user.into()),
+                        },
+                    )
+                    .await
+                {
+                    Some(SessionResponse::Got { delivery: Some(delivery), remaining }) => {
+                        let mut message = delivery.message;
+                        warren_message::amqp10::to_amqp_091(&mut message);
+                        bytes += message.body.len();
+                        positions.push(delivery.position);
+                        match ack_mode {
+                            AckMode::Automatic => counts.get_no_ack += 1,
+                            AckMode::Manual => counts.get += 1,
+                        }
+                        counts.redeliver += u64::from(delivery.redelivered);
+                        if traced {
+                            traced_messages.push((delivery.redelivered, message.clone()));
+                        }
+                        got.push(FetchedMessageInfo {
+                            redelivered: delivery.redelivered,
+                            exchange: message.exchange.to_string_lossy().into_owned(),
+                            routing_key: message.routing_key.to_string_lossy().into_owned(),
+                            remaining,
+                            properties: to_table(&message.properties),
+                            payload: message.body,
+                        });
                     }
-                    counts.redeliver += u64::from(delivery.redelivered);
-                    if traced {
-                        traced_messages.push((delivery.redelivered, message.clone()));
+                    Some(SessionResponse::Got { delivery: None, .. }) => {
+                        counts.get_empty = 1;
+                        break;
                     }
-                    got.push(FetchedMessageInfo {
-                        redelivered: delivery.redelivered,
-                        exchange: message.exchange.to_string_lossy().into_owned(),
-                        routing_key: message.routing_key.to_string_lossy().into_owned(),
-                        remaining,
-                        properties: to_table(&message.properties),
-                        payload: message.body,
-                    });
-                }
-                Some(SessionResponse::Got { delivery: None, .. }) => {
-                    counts.get_empty = 1;
-                    break;
-                }
-                Some(SessionResponse::NoQueue) => {
-                    failed = Some(AdminError::NotFound);
-                    break;
-                }
-                Some(_) | None => {
-                    failed = Some(AdminError::Unavailable(String::from(
-                        "timed out waiting for the queue's leader",
-                    )));
-                    break;
+                    Some(SessionResponse::NoQueue) => {
+                        failed = Some(AdminError::NotFound);
+                        break;
+                    }
+                    Some(_) | None => {
+                        failed = Some(AdminError::Unavailable(String::from(
+                            "timed out waiting for the queue's leader",
+                        )));
+                        break;
+                    }
                 }
             }
-        }
-        send_trace(&self.broker, user, vhost, TracedAction::Got(queue, &traced_messages)).await;
-        // RabbitMQ fetches through an AMQP 0-9-1 channel.
-        self.broker.clients.deliveries.of(AMQP_091).add(QueueKind::of(&spec.arguments), counts);
-        // Fetched messages must be settled or requeued even if an error occurred.
-        self.finish_get(&spec, positions, after).await;
-        match failed {
-            Some(error) if got.is_empty() => Err(error),
-            Some(_) | None => Ok(got),
-        }
+            send_trace(&self.broker, user, vhost, TracedAction::Got(queue, &traced_messages)).await;
+            // RabbitMQ fetches through an AMQP 0-9-1 channel.
+            self.broker.clients.deliveries.of(AMQP_091).add(QueueKind::of(&spec.arguments), counts);
+            // Fetched messages must be settled or requeued even if an error occurred.
+            self.finish_get(&spec, positions, after).await;
+            match failed {
+                Some(error) if got.is_empty() => Err(error),
+                Some(_) | None => Ok(got),
+            }
+        })
     }
 
-    async fn publish(&self, publish: PublishInfo) -> Result<bool, AdminError> {
-        let PublishInfo { user, vhost, exchange, routing_key, properties, payload } = publish;
-        let message = Message {
-            exchange: to_short_str("exchange", &exchange)?,
-            routing_key: to_short_str("routing key", &routing_key)?,
-            properties: from_table(&properties)?,
-            body: checked_size(&self.broker, payload)?,
-            format: MessageFormat::AMQP_091,
-        };
-        let connections = &self.broker.clients;
-        let caller = Caller {
-            client_id: Arc::from(""),
-            broker: Arc::clone(&self.broker),
-            connection: connections.next_id(),
-            user: Arc::from(user.name()),
-            principal: user,
-            vhost: Arc::from(vhost),
-            mailbox: Arc::new(Mailbox::new()),
-            redeclared_exchanges: Arc::default(),
-        };
-        let mut publisher = Publisher::new(&caller, crate::audit::Protocol::Http);
-        let published = publish_as(&caller, &mut publisher, message).await;
-        if let Some((messages, _)) = publisher.channels.take_totals() {
-            connections.closed.add(caller.vhost_meter().as_ref(), Usage { messages, ..Usage::default() });
-        }
-        published
+    /// Publishes a message and waits until it is stored. Returns false if it was not routed to any queue.
+    pub fn publish(&self, publish: PublishInfo) -> BoxFuture<'_, Result<bool, AdminError>> {
+        Box::pin(async move {
+            let PublishInfo { user, vhost, exchange, routing_key, properties, payload } = publish;
+            let message = Message {
+                exchange: to_short_str("exchange", &exchange)?,
+                routing_key: to_short_str("routing key", &routing_key)?,
+                properties: from_table(&properties)?,
+                body: checked_size(&self.broker, payload)?,
+                format: MessageFormat::AMQP_091,
+            };
+            let connections = &self.broker.clients;
+            let caller = Caller {
+                client_id: Arc::from(""),
+                broker: Arc::clone(&self.broker),
+                connection: connections.next_id(),
+                user: Arc::from(user.name()),
+                principal: user,
+                vhost: Arc::from(vhost),
+                mailbox: Arc::new(Mailbox::new()),
+                redeclared_exchanges: Arc::default(),
+            };
+            let mut publisher = Publisher::new(&caller, crate::audit::Protocol::Http);
+            let published = publish_as(&caller, &mut publisher, message).await;
+            if let Some((messages, _)) = publisher.channels.take_totals() {
+                connections.closed.add(caller.vhost_meter().as_ref(), Usage { messages, ..Usage::default() });
+            }
+            published
+        })
     }
 }
 

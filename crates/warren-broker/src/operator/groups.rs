@@ -1,10 +1,10 @@
-//! Implements [`Groups`] by sending requests to the node that serves the queue.
+//! Pauses queues, and acts on message groups and scheduled messages, through the node that serves the queue.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use warren_api::calls::{ActOnScheduled, ControlQueue, ListGroups, Refusal, Removal};
 use warren_catalogue::{Catalogue, is_stream};
@@ -12,7 +12,7 @@ use warren_types::groups::{GroupBy, GroupList, GroupQuery, GroupState, QueueCont
 use warren_types::{AmqpError, QueueId, QueueSpec, ReplyCode, history};
 
 use super::Operator;
-use super::admin::{AdminError, Groups};
+use super::admin::AdminError;
 use super::calls::{Call, call_leader};
 use super::clients::check_not_locked;
 use super::messages::check_id;
@@ -25,87 +25,115 @@ use crate::queues::internal::check_not_internal;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-#[async_trait]
-impl Groups for Operator {
-    async fn groups(
-        &self,
-        vhost: &str,
-        queue: &str,
+/// The caller must have checked the user's permissions on the queue. A command has been committed when its method
+/// returns successfully.
+impl Operator {
+    /// Lists a queue's message groups, and returns where their keys come from.
+    pub fn groups<'a>(
+        &'a self,
+        vhost: &'a str,
+        queue: &'a str,
         query: GroupQuery,
-    ) -> Result<(GroupBy, GroupList), AdminError> {
-        let spec = self.find_controllable(vhost, queue)?;
-        let by = self.require_groups(&spec).await?;
-        let list = self.list_groups(&spec, query).await?;
-        Ok((list.group_by.parse().unwrap_or(by), list))
+    ) -> BoxFuture<'a, Result<(GroupBy, GroupList), AdminError>> {
+        Box::pin(async move {
+            let spec = self.find_controllable(vhost, queue)?;
+            let by = self.require_groups(&spec).await?;
+            let list = self.list_groups(&spec, query).await?;
+            Ok((list.group_by.parse().unwrap_or(by), list))
+        })
     }
 
-    async fn control_queue(&self, vhost: &str, queue: &str, control: QueueControl) -> Result<(), AdminError> {
-        let spec = self.find_controllable(vhost, queue)?;
-        if !matches!(control, QueueControl::Pause | QueueControl::Resume) {
-            self.require_groups(&spec).await?;
-        }
-        self.control(&spec, control, Actor::for_history(Actor::current_user().into())).await.map(drop)
+    /// Executes a command once. A purge may need several commands, so use [`Self::purge_group`] for that.
+    pub fn control_queue<'a>(
+        &'a self,
+        vhost: &'a str,
+        queue: &'a str,
+        control: QueueControl,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let spec = self.find_controllable(vhost, queue)?;
+            if !matches!(control, QueueControl::Pause | QueueControl::Resume) {
+                self.require_groups(&spec).await?;
+            }
+            self.control(&spec, control, Actor::for_history(Actor::current_user().into())).await.map(drop)
+        })
     }
 
-    async fn purge_group(
-        &self,
-        vhost: &str,
-        queue: &str,
+    /// Removes a group's waiting messages. Adds their number to `purge`, even if it fails halfway.
+    pub fn purge_group<'a>(
+        &'a self,
+        vhost: &'a str,
+        queue: &'a str,
         key: Bytes,
-        purge: &mut Purge,
-    ) -> Result<(), AdminError> {
-        let spec = self.find_controllable(vhost, queue)?;
-        self.require_groups(&spec).await?;
-        // The number of messages left to purge. Without it, fast publishers could keep the purge running forever.
-        let mut left = None;
-        let mut progress_at = Instant::now();
-        loop {
+        purge: &'a mut Purge,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let spec = self.find_controllable(vhost, queue)?;
+            self.require_groups(&spec).await?;
+            // The number of messages left to purge. Without it, fast publishers could keep the purge running forever.
+            let mut left = None;
+            let mut progress_at = Instant::now();
+            loop {
+                let user = self.purger(&spec, purge);
+                let (count, has_more) =
+                    self.control(&spec, QueueControl::PurgeGroup(key.clone()), user).await?;
+                purge.messages += count;
+                left = left.map(|left: u64| left.saturating_sub(count));
+                if !has_more || left == Some(0) {
+                    return Ok(());
+                }
+                if left.is_none() {
+                    left = self.count_waiting(&spec, key.clone()).await?;
+                }
+                if count > 0 {
+                    progress_at = Instant::now();
+                } else if progress_at.elapsed() < RETRY_TIMEOUT {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                } else {
+                    return Err(refusal_error(&spec, Refusal::Loading));
+                }
+            }
+        })
+    }
+
+    /// Removes a queue's scheduled messages, as a part of `purge`.
+    pub fn purge_scheduled<'a>(
+        &'a self,
+        vhost: &'a str,
+        queue: &'a str,
+        purge: &'a mut Purge,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let spec = self.find_accessible(vhost, queue)?;
+            if is_stream(&spec.arguments) {
+                return Err(refused(format!("{} is a stream; streams cannot be purged", describe(&spec))));
+            }
             let user = self.purger(&spec, purge);
-            let (count, has_more) = self.control(&spec, QueueControl::PurgeGroup(key.clone()), user).await?;
-            purge.messages += count;
-            left = left.map(|left: u64| left.saturating_sub(count));
-            if !has_more || left == Some(0) {
-                return Ok(());
-            }
-            if left.is_none() {
-                left = self.count_waiting(&spec, key.clone()).await?;
-            }
-            if count > 0 {
-                progress_at = Instant::now();
-            } else if progress_at.elapsed() < RETRY_TIMEOUT {
-                tokio::time::sleep(RETRY_DELAY).await;
-            } else {
-                return Err(refusal_error(&spec, Refusal::Loading));
-            }
-        }
+            let control = self.control(&spec, QueueControl::PurgeScheduled, user);
+            purge.messages += self.broker.purge_with_saved(&spec, PurgeScope::Scheduled, control).await?.0;
+            Ok(())
+        })
     }
 
-    async fn purge_scheduled(&self, vhost: &str, queue: &str, purge: &mut Purge) -> Result<(), AdminError> {
-        let spec = self.find_accessible(vhost, queue)?;
-        if is_stream(&spec.arguments) {
-            return Err(refused(format!("{} is a stream; streams cannot be purged", describe(&spec))));
-        }
-        let user = self.purger(&spec, purge);
-        let control = self.control(&spec, QueueControl::PurgeScheduled, user);
-        purge.messages += self.broker.purge_with_saved(&spec, PurgeScope::Scheduled, control).await?.0;
-        Ok(())
-    }
-
-    async fn act_on_scheduled(
-        &self,
-        vhost: &str,
-        queue: &str,
+    /// Deletes a delayed message or makes it ready. Fails with [`AdminError::NotFound`] if the message is no
+    /// longer delayed, or if `id` is not the queue's.
+    pub fn act_on_scheduled<'a>(
+        &'a self,
+        vhost: &'a str,
+        queue: &'a str,
         id: Option<QueueId>,
         number: u64,
         action: ScheduledAction,
-    ) -> Result<(), AdminError> {
-        let spec = self.find_accessible(vhost, queue)?;
-        check_id(&spec, id)?;
-        let request = ActOnScheduled { queue: spec.id, number, action, user: Actor::current_user() };
-        match self.ask_leader(&spec, request).await? {
-            Removal::Done => Ok(()),
-            Removal::Held | Removal::Gone => Err(AdminError::NotFound),
-        }
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let spec = self.find_accessible(vhost, queue)?;
+            check_id(&spec, id)?;
+            let request = ActOnScheduled { queue: spec.id, number, action, user: Actor::current_user() };
+            match self.ask_leader(&spec, request).await? {
+                Removal::Done => Ok(()),
+                Removal::Held | Removal::Gone => Err(AdminError::NotFound),
+            }
+        })
     }
 }
 

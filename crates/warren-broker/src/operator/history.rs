@@ -1,11 +1,11 @@
-//! Implements [`History`] by querying the nodes that serve a name's current and deleted queues.
+//! Lists, replays and erases histories by querying the nodes that serve a name's current and deleted queues.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use warren_catalogue::{Access, Resource, is_stream, no_queue};
 use warren_message::{Lineage, Properties, with_header};
@@ -19,9 +19,8 @@ use warren_types::{AmqpError, Feature, Message, QueueId, QueueSpec, ReplyCode, U
 
 use super::Operator;
 use super::admin::{
-    AdminError, DeletedQueue, History, HistoryErased, HistoryFilter, HistoryListing, HistoryQuery,
-    HistorySummary, Intervals, RemovalCount, ReplayCursor, ReplayProgress, ReplayRequest, Restorable,
-    Undeleted,
+    AdminError, DeletedQueue, HistoryErased, HistoryFilter, HistoryListing, HistoryQuery, HistorySummary,
+    Intervals, RemovalCount, ReplayCursor, ReplayProgress, ReplayRequest, Restorable, Undeleted,
 };
 use super::clients::check_not_locked;
 use super::messages::unexpected;
@@ -50,189 +49,221 @@ pub(super) enum Growth {
     Lasting,
 }
 
-#[async_trait]
-impl History for Operator {
-    fn history_limits(&self, vhost: &str, queue: &str) -> Result<Option<HistoryLimits>, AdminError> {
+/// The caller must have checked the user's read permission on the queue.
+///
+/// A name stands for the queue that has it now and for the deleted ones that had it. Every method fails with
+/// [`AdminError::NotFound`] if there is none. A queue without a history has only its parked messages.
+impl Operator {
+    /// Returns the limits of the newest queue with this name, or `None` if it keeps no history.
+    pub fn history_limits(&self, vhost: &str, queue: &str) -> Result<Option<HistoryLimits>, AdminError> {
         let newest = self.queues_named(vhost, queue)?.pop();
         Ok(newest.and_then(|spec| self.broker.catalogue().read().history_limits(spec.id)))
     }
 
-    async fn list_history(
-        &self,
-        vhost: &str,
-        queue: &str,
+    /// Lists entries in the order of their removal. A page may be empty although `next` is set.
+    pub fn list_history<'a>(
+        &'a self,
+        vhost: &'a str,
+        queue: &'a str,
         query: HistoryQuery,
-    ) -> Result<HistoryListing, AdminError> {
-        let HistoryQuery { filter, from, count, body_max } = query;
-        self.check_filter(&filter)?;
-        let request = |queue| {
-            HistoryRequest::List(ListHistory { queue, filter: filter.clone(), from, count, body_max })
-        };
-        let mut all = HistoryListing::default();
-        for source in self.sources(vhost, queue).await? {
-            let HistoryReply::Listed(listing) = self.ask_about_history(&source, request(source.id)).await?
-            else {
-                return Err(wrong_reply());
+    ) -> BoxFuture<'a, Result<HistoryListing, AdminError>> {
+        Box::pin(async move {
+            let HistoryQuery { filter, from, count, body_max } = query;
+            self.check_filter(&filter)?;
+            let request = |queue| {
+                HistoryRequest::List(ListHistory { queue, filter: filter.clone(), from, count, body_max })
             };
-            all = merge_listings(all, listing, count as usize);
-        }
-        Ok(all)
-    }
-
-    async fn summarize_history(
-        &self,
-        vhost: &str,
-        queue: &str,
-        intervals: Intervals,
-    ) -> Result<HistorySummary, AdminError> {
-        let Intervals { since, interval_ms, count: intervals } = intervals;
-        let request = |queue| {
-            HistoryRequest::Summarize(SummarizeHistory {
-                queue,
-                since,
-                interval_ms,
-                intervals,
-                omits_parked: false,
-            })
-        };
-        let (mut all, mut removals) = (HistorySummary::default(), BTreeMap::new());
-        for reply in self.ask_all(self.sources(vhost, queue).await?, request).await? {
-            let HistoryReply::Summary(summary) = reply else { return Err(wrong_reply()) };
-            (all.messages, all.bytes) = (all.messages + summary.messages, all.bytes + summary.bytes);
-            all.oldest = all.oldest.into_iter().chain(summary.oldest).min();
-            all.newest = all.newest.max(summary.newest);
-            all.last_purge = all.last_purge.max(summary.last_purge);
-            for RemovalCount { time, reason, messages } in summary.removals {
-                *removals.entry((time, reason)).or_default() += messages;
+            let mut all = HistoryListing::default();
+            for source in self.sources(vhost, queue).await? {
+                let HistoryReply::Listed(listing) =
+                    self.ask_about_history(&source, request(source.id)).await?
+                else {
+                    return Err(wrong_reply());
+                };
+                all = merge_listings(all, listing, count as usize);
             }
-        }
-        let count = |((time, reason), messages)| RemovalCount { time, reason, messages };
-        Ok(HistorySummary { removals: removals.into_iter().map(count).collect(), ..all })
+            Ok(all)
+        })
     }
 
-    async fn erase_history(
-        &self,
-        user: Option<&Principal>,
-        vhost: &str,
-        queue: &str,
+    /// Returns the history's size, and counts its entries by time and reason.
+    pub fn summarize_history<'a>(
+        &'a self,
+        vhost: &'a str,
+        queue: &'a str,
+        intervals: Intervals,
+    ) -> BoxFuture<'a, Result<HistorySummary, AdminError>> {
+        Box::pin(async move {
+            let Intervals { since, interval_ms, count: intervals } = intervals;
+            let request = |queue| {
+                HistoryRequest::Summarize(SummarizeHistory {
+                    queue,
+                    since,
+                    interval_ms,
+                    intervals,
+                    omits_parked: false,
+                })
+            };
+            let (mut all, mut removals) = (HistorySummary::default(), BTreeMap::new());
+            for reply in self.ask_all(self.sources(vhost, queue).await?, request).await? {
+                let HistoryReply::Summary(summary) = reply else { return Err(wrong_reply()) };
+                (all.messages, all.bytes) = (all.messages + summary.messages, all.bytes + summary.bytes);
+                all.oldest = all.oldest.into_iter().chain(summary.oldest).min();
+                all.newest = all.newest.max(summary.newest);
+                all.last_purge = all.last_purge.max(summary.last_purge);
+                for RemovalCount { time, reason, messages } in summary.removals {
+                    *removals.entry((time, reason)).or_default() += messages;
+                }
+            }
+            let count = |((time, reason), messages)| RemovalCount { time, reason, messages };
+            Ok(HistorySummary { removals: removals.into_iter().map(count).collect(), ..all })
+        })
+    }
+
+    /// Permanently removes entries from number `from`, or only counts them. The user needs configure permission on the
+    /// queue; `None` is a local operator. The caller repeats the request with `next`.
+    pub fn erase_history<'a>(
+        &'a self,
+        user: Option<&'a Principal>,
+        vhost: &'a str,
+        queue: &'a str,
         filter: HistoryFilter,
         from: u64,
         dry_run: bool,
-    ) -> Result<HistoryErased, AdminError> {
-        self.require(user, vhost, Access::Configure, Resource::Queue(queue)).await?;
-        self.broker.check_admitting()?;
-        self.check_filter(&filter)?;
-        let request =
-            |queue| HistoryRequest::Erase(EraseHistory { queue, filter: filter.clone(), from, dry_run });
-        let mut all = HistoryErased::default();
-        for source in self.sources(vhost, queue).await? {
-            let HistoryReply::Erased(erased) = self.ask_about_history(&source, request(source.id)).await?
-            else {
-                return Err(wrong_reply());
-            };
-            (all.erased, all.searched) = (all.erased + erased.erased, all.searched + erased.searched);
-            // The numbers of a name's queues can overlap, so an erasure continues from the lowest. A dry run would then
-            // count the later queues' entries again.
-            all.next = all.next.into_iter().chain(erased.next).min();
-            if dry_run && all.next.is_some() {
-                break;
+    ) -> BoxFuture<'a, Result<HistoryErased, AdminError>> {
+        Box::pin(async move {
+            self.require(user, vhost, Access::Configure, Resource::Queue(queue)).await?;
+            self.broker.check_admitting()?;
+            self.check_filter(&filter)?;
+            let request =
+                |queue| HistoryRequest::Erase(EraseHistory { queue, filter: filter.clone(), from, dry_run });
+            let mut all = HistoryErased::default();
+            for source in self.sources(vhost, queue).await? {
+                let HistoryReply::Erased(erased) =
+                    self.ask_about_history(&source, request(source.id)).await?
+                else {
+                    return Err(wrong_reply());
+                };
+                (all.erased, all.searched) = (all.erased + erased.erased, all.searched + erased.searched);
+                // The numbers of a name's queues can overlap, so an erasure continues from the lowest. A dry run would then
+                // count the later queues' entries again.
+                all.next = all.next.into_iter().chain(erased.next).min();
+                if dry_run && all.next.is_some() {
+                    break;
+                }
             }
-        }
-        Ok(all)
+            Ok(all)
+        })
     }
 
-    async fn replay_history(
-        &self,
-        user: Option<&Principal>,
-        vhost: &str,
-        queue: &str,
+    /// Replays entries. The user needs write permission on the default exchange. Only an impersonator or an
+    /// administrator may replay another user's `user_id` to another queue.
+    ///
+    /// A message is no longer parked once a durable destination has stored it, if that has the same name or the filter selects
+    /// only parked messages.
+    pub fn replay_history<'a>(
+        &'a self,
+        user: Option<&'a Principal>,
+        vhost: &'a str,
+        queue: &'a str,
         request: ReplayRequest,
-    ) -> Result<ReplayProgress, AdminError> {
-        self.require(user, vhost, Access::Write, Resource::Exchange("")).await?;
-        let sources = self.sources(vhost, queue).await?;
-        self.check_filter(&request.filter)?;
-        let destination = match &request.to {
+    ) -> BoxFuture<'a, Result<ReplayProgress, AdminError>> {
+        Box::pin(async move {
+            self.require(user, vhost, Access::Write, Resource::Exchange("")).await?;
+            let sources = self.sources(vhost, queue).await?;
+            self.check_filter(&request.filter)?;
+            let destination = match &request.to {
             Some(name) => self.find(vhost, name).map_err(|_| no_queue(vhost, name))?,
             None => self.find(vhost, queue).map_err(|_| {
                 refused(format!("queue '{queue}' in vhost '{vhost}' has been deleted; undelete it, or replay to another queue"))
             })?,
         };
-        // The queue itself has accepted each `user_id` before.
-        let restricted =
-            user.filter(|user| *destination.name != *queue && !self.may_replay_any_user_id(user));
-        let user_id = restricted.map(Principal::name);
-        self.replay_to(&destination, sources, request, user_id).await
+            // The queue itself has accepted each `user_id` before.
+            let restricted =
+                user.filter(|user| *destination.name != *queue && !self.may_replay_any_user_id(user));
+            let user_id = restricted.map(Principal::name);
+            self.replay_to(&destination, sources, request, user_id).await
+        })
     }
 
-    async fn park(
-        &self,
-        vhost: &str,
-        queue: &str,
+    /// Parks messages in a durable queue's history, and waits until that is committed. It checks no permission, so only the
+    /// broker's own components may call it. A repeated call parks the messages again.
+    pub fn park<'a>(
+        &'a self,
+        vhost: &'a str,
+        queue: &'a str,
         messages: Vec<Message>,
         cause: ParkCause,
-    ) -> Result<(), AdminError> {
-        let spec = self.find(vhost, queue)?;
-        self.broker.check_admitting()?;
-        self.check_parking_enabled()?;
-        if !self.broker.catalogue().read().parks(&spec) {
-            return Err(refused(format!(
-                "queue '{queue}' in vhost '{vhost}' cannot park messages; only durable classic and quorum queues can"
-            )));
-        }
-        if let Some(reason) =
-            self.alarm_on(&spec).or_else(|| self.quota_on(&spec).filter(|_| !cause.is_evictable()))
-        {
-            return Err(AdminError::Unavailable(format!(
-                "cannot park messages while publishers are blocked: {reason}"
-            )));
-        }
-        let mut rest = messages.into_iter().peekable();
-        while rest.peek().is_some() {
-            let (mut messages, mut bytes) = (Vec::new(), 0);
-            while let Some(mut message) =
-                rest.next_if(|_| bytes < PARK_BYTES && messages.len() < PARK_MESSAGES)
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            let spec = self.find(vhost, queue)?;
+            self.broker.check_admitting()?;
+            self.check_parking_enabled()?;
+            if !self.broker.catalogue().read().parks(&spec) {
+                return Err(refused(format!(
+                    "queue '{queue}' in vhost '{vhost}' cannot park messages; only durable classic and quorum queues can"
+                )));
+            }
+            if let Some(reason) =
+                self.alarm_on(&spec).or_else(|| self.quota_on(&spec).filter(|_| !cause.is_evictable()))
             {
-                Lineage::remove_forged(&mut message.properties);
-                // Another broker may deliver the header, which every other way into a queue removes.
-                if Properties::new(&message.properties).header("BCC").is_some() {
-                    message.properties = with_header(&message.properties, "BCC", None);
+                return Err(AdminError::Unavailable(format!(
+                    "cannot park messages while publishers are blocked: {reason}"
+                )));
+            }
+            let mut rest = messages.into_iter().peekable();
+            while rest.peek().is_some() {
+                let (mut messages, mut bytes) = (Vec::new(), 0);
+                while let Some(mut message) =
+                    rest.next_if(|_| bytes < PARK_BYTES && messages.len() < PARK_MESSAGES)
+                {
+                    Lineage::remove_forged(&mut message.properties);
+                    // Another broker may deliver the header, which every other way into a queue removes.
+                    if Properties::new(&message.properties).header("BCC").is_some() {
+                        message.properties = with_header(&message.properties, "BCC", None);
+                    }
+                    bytes += message.size();
+                    messages.push(message);
                 }
-                bytes += message.size();
-                messages.push(message);
+                let request = HistoryRequest::Park(ParkMessages { queue: spec.id, cause, messages });
+                if self.ask_about_history(&spec, request).await? != HistoryReply::Parked {
+                    return Err(wrong_reply());
+                }
             }
-            let request = HistoryRequest::Park(ParkMessages { queue: spec.id, cause, messages });
-            if self.ask_about_history(&spec, request).await? != HistoryReply::Parked {
-                return Err(wrong_reply());
-            }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
-    fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Restorable> {
+    /// Returns the deleted queues that can be restored, most recent deletion first.
+    pub fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Restorable> {
         let mut found = self.restorable(clock::now(), |spec| vhost.is_none_or(|vhost| *spec.vhost == *vhost));
         found.sort_by_key(|Restorable { queue, .. }| Reverse((queue.deletion.time, queue.spec.id)));
         found
     }
 
-    async fn undelete_queue(
-        &self,
-        user: Option<&Principal>,
-        vhost: &str,
-        queue: &str,
+    /// Restores the deleted queue with this `id`, or the last one with this name. The user needs the permissions to
+    /// declare it, to bind it and to replay to it.
+    pub fn undelete_queue<'a>(
+        &'a self,
+        user: Option<&'a Principal>,
+        vhost: &'a str,
+        queue: &'a str,
         id: Option<QueueId>,
         from: Option<ReplayCursor>,
-    ) -> Result<Undeleted, AdminError> {
-        let is_meant = |spec: &QueueSpec| {
-            *spec.name == *queue && *spec.vhost == *vhost && id.is_none_or(|id| spec.id == id)
-        };
-        // A restoration that has begun keeps the queue from expiring.
-        let now =
-            if from.is_some_and(|from| from.selection.is_some()) { UnixMillis(0) } else { clock::now() };
-        let deleted = match self.restorable(now, is_meant).pop() {
-            Some(restorable) => restorable.queue,
-            None => self.last_with_parked(is_meant).await?,
-        };
-        self.undelete(user, &deleted, from).await
+    ) -> BoxFuture<'a, Result<Undeleted, AdminError>> {
+        Box::pin(async move {
+            let is_meant = |spec: &QueueSpec| {
+                *spec.name == *queue && *spec.vhost == *vhost && id.is_none_or(|id| spec.id == id)
+            };
+            // A restoration that has begun keeps the queue from expiring.
+            let now =
+                if from.is_some_and(|from| from.selection.is_some()) { UnixMillis(0) } else { clock::now() };
+            let deleted = match self.restorable(now, is_meant).pop() {
+                Some(restorable) => restorable.queue,
+                None => self.last_with_parked(is_meant).await?,
+            };
+            self.undelete(user, &deleted, from).await
+        })
     }
 }
 

@@ -1,21 +1,27 @@
-//! Implements [`Joining`].
+//! What a new node needs before the cluster port accepts it.
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
 use super::Operator;
-use super::admin::{AdminError, Joining};
+use super::admin::AdminError;
 
-#[async_trait]
-impl Joining for Operator {
-    async fn generated_secret(&self) -> Result<String, AdminError> {
-        self.broker.generated_secret().await
+impl Operator {
+    /// Returns the secret that the cluster has generated. Fails with the reason if it enforces none.
+    pub fn generated_secret(&self) -> BoxFuture<'_, Result<String, AdminError>> {
+        Box::pin(async move { self.broker.generated_secret().await })
     }
 
-    fn admitted_hosts(&self) -> Vec<String> {
+    /// The hosts that nodes' certificates may name besides the seeds and the members, sorted.
+    pub fn admitted_hosts(&self) -> Vec<String> {
         self.broker.admitted_hosts()
     }
 
-    async fn set_host_admitted(&self, host: &str, is_admitted: bool) -> Result<(), AdminError> {
-        self.broker.set_host_admitted(host, is_admitted).await
+    /// Admits a host, or revokes its admission. Fails with [`AdminError::NotFound`] if there is none to revoke.
+    pub fn set_host_admitted<'a>(
+        &'a self,
+        host: &'a str,
+        is_admitted: bool,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move { self.broker.set_host_admitted(host, is_admitted).await })
     }
 }

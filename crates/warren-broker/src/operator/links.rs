@@ -1,29 +1,36 @@
-//! Implements [`Links`].
+//! The cluster operations that shovels and federation links depend on.
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use warren_api::calls::GetLinkReports;
 use warren_proto::catalogue::Command;
 use warren_types::{NodeId, QueueHost, QueueId, QueueSettings, QueueSpec};
 
 use super::Operator;
-use super::admin::{AdminError, LinkReporter, Links, PlannedQueue, PolicyInfo};
+use super::admin::{AdminError, LinkReporter, PlannedQueue, PolicyInfo};
 
-#[async_trait]
-impl Links for Operator {
-    fn changes(&self) -> watch::Receiver<u64> {
+impl Operator {
+    /// Subscribes to the catalogue's revision.
+    pub fn changes(&self) -> watch::Receiver<u64> {
         self.broker.catalogue().revision()
     }
 
-    async fn linearize(&self) -> Result<(), AdminError> {
+    /// Waits until this node's catalogue contains every change that the cluster had committed at the time of
+    /// the call.
+    pub async fn linearize(&self) -> Result<(), AdminError> {
         Ok(self.broker.linearize().await?)
     }
 
-    fn link_limits(&self) -> warren_config::LinkLimits {
+    /// The hosts and files that links may use on this node.
+    pub fn link_limits(&self) -> warren_config::LinkLimits {
         self.broker.config().link_limits.clone()
     }
 
-    fn preview_settings(
+    /// Returns the settings that each queue would have if the policies and the queues were imported. Changes nothing.
+    ///
+    /// # Errors
+    /// Returns the error that importing a policy would produce.
+    pub fn preview_settings(
         &self,
         policies: Vec<PolicyInfo>,
         queues: &[PlannedQueue],
@@ -53,19 +60,23 @@ impl Links for Operator {
         Ok(queues.iter().map(settings).collect())
     }
 
-    fn cluster_identity(&self) -> String {
+    /// The name that identifies this cluster to other brokers.
+    pub fn cluster_identity(&self) -> String {
         self.broker.cluster_identity()
     }
 
-    fn report_links(&self, reporter: LinkReporter) {
+    /// Registers the callback that produces this node's link status reports.
+    pub fn report_links(&self, reporter: LinkReporter) {
         self.broker.links.register(reporter);
     }
 
-    fn local_link_reports(&self) -> Vec<String> {
+    /// Returns the status reports of this node's links.
+    pub fn local_link_reports(&self) -> Vec<String> {
         self.broker.links.reports()
     }
 
-    async fn link_reports(&self) -> Vec<(NodeId, Vec<String>)> {
-        self.call_all(GetLinkReports {}).await
+    /// Returns the link status reports of every node that responds.
+    pub fn link_reports(&self) -> BoxFuture<'_, Vec<(NodeId, Vec<String>)>> {
+        Box::pin(async move { self.call_all(GetLinkReports {}).await })
     }
 }

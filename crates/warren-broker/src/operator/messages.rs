@@ -1,15 +1,13 @@
-//! Implements [`Messages`] by querying the node that serves the queue.
+//! Browses, deletes and moves a queue's messages through the node that serves it, and explains routing.
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use warren_api::calls::{Move, RemoveMessage};
 use warren_catalogue::{Access, Destination, Resource};
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_types::{FieldTable, QueueId, QueueSpec};
 
 use super::Operator;
-use super::admin::{
-    AdminError, BindingInfo, Browse, Browsed, Messages, MoveRequest, MoveTo, Moved, Removal, RouteInfo,
-};
+use super::admin::{AdminError, BindingInfo, Browse, Browsed, MoveTo, Moved, Removal, RouteInfo};
 use super::calls::call_leader;
 use super::clients::check_not_locked;
 use crate::access::{Principal, resource_check};
@@ -17,82 +15,86 @@ use crate::audit::Actor;
 use crate::client::requests::stream;
 use crate::queues::internal::check_not_internal;
 
-#[async_trait]
-impl Messages for Operator {
-    async fn look(&self, vhost: &str, queue: &str, look: Browse) -> Result<Browsed, AdminError> {
-        let spec = self.find(vhost, queue)?;
-        check_not_locked(&spec)?;
-        check_not_internal(vhost, queue)?;
-        if !self.broker.is_read_only() {
-            self.broker.check_admitting()?;
-        }
-        match self
-            .broker
-            .ask_server(&spec, OperatorRequest::Browse(Browse { queue: spec.id, ..look }))
-            .await?
-        {
-            Reply::Browsed(looked) => Ok(looked),
-            other => Err(unexpected(&other)),
-        }
+/// The caller must have checked the user's read permission on the queue. Positions restart in a queue that is declared
+/// again, so a method with an `id` fails with [`AdminError::NotFound`] if the queue has another one.
+impl Operator {
+    /// Reads a queue's messages without changing them. The method sets [`Browse::queue`] itself.
+    pub fn look<'a>(
+        &'a self,
+        vhost: &'a str,
+        queue: &'a str,
+        look: Browse,
+    ) -> BoxFuture<'a, Result<Browsed, AdminError>> {
+        Box::pin(async move {
+            let spec = self.find(vhost, queue)?;
+            check_not_locked(&spec)?;
+            check_not_internal(vhost, queue)?;
+            if !self.broker.is_read_only() {
+                self.broker.check_admitting()?;
+            }
+            match self
+                .broker
+                .ask_server(&spec, OperatorRequest::Browse(Browse { queue: spec.id, ..look }))
+                .await?
+            {
+                Reply::Browsed(looked) => Ok(looked),
+                other => Err(unexpected(&other)),
+            }
+        })
     }
 
-    async fn remove_message(
-        &self,
-        vhost: &str,
-        queue: &str,
+    /// Deletes one ready message.
+    pub fn remove_message<'a>(
+        &'a self,
+        vhost: &'a str,
+        queue: &'a str,
         id: Option<QueueId>,
         number: u64,
-    ) -> Result<Removal, AdminError> {
-        let spec = self.find(vhost, queue)?;
-        check_id(&spec, id)?;
-        check_not_locked(&spec)?;
-        check_not_internal(vhost, queue)?;
-        self.broker.check_admitting()?;
-        stream::refuse("deleting a message", &spec)?;
-        let request = RemoveMessage { queue: spec.id, number, user: Actor::current_user() };
-        call_leader(&self.broker, spec.host, &request).await
+    ) -> BoxFuture<'a, Result<Removal, AdminError>> {
+        Box::pin(async move {
+            let spec = self.find(vhost, queue)?;
+            check_id(&spec, id)?;
+            check_not_locked(&spec)?;
+            check_not_internal(vhost, queue)?;
+            self.broker.check_admitting()?;
+            stream::refuse("deleting a message", &spec)?;
+            let request = RemoveMessage { queue: spec.id, number, user: Actor::current_user() };
+            call_leader(&self.broker, spec.host, &request).await
+        })
     }
 
-    async fn move_messages(
-        &self,
-        user: Option<&Principal>,
-        vhost: &str,
-        queue: &str,
+    /// Moves messages. The user needs write permission on the destination. The method sets the request's `queue` and `user`.
+    pub fn move_messages<'a>(
+        &'a self,
+        user: Option<&'a Principal>,
+        vhost: &'a str,
+        queue: &'a str,
         id: Option<QueueId>,
-        request: MoveRequest,
-    ) -> Result<Moved, AdminError> {
-        let spec = self.find(vhost, queue)?;
-        check_id(&spec, id)?;
-        check_not_locked(&spec)?;
-        check_not_internal(vhost, queue)?;
-        self.broker.check_admitting()?;
-        if !request.copy {
-            stream::refuse("moving messages", &spec)?;
-        }
-        self.check_destination(user, vhost, &request.to).await?;
-        let MoveRequest { numbers, from, until, search, ignore_case, copy, include_delayed, to } = request;
-        let moving = Move {
-            queue: spec.id,
-            numbers,
-            from,
-            until,
-            search: search.into(),
-            ignore_case,
-            copy,
-            include_delayed,
-            to,
-            user: Actor::current_user(),
-        };
-        match call_leader(&self.broker, spec.host, &moving).await? {
-            // A request that has made progress reports it. The caller's next request then gets this error.
-            Moved { moved: 0, reached_max_bytes: Some(max), .. } => Err(AdminError::Unavailable(format!(
-                "the next message would exceed vhost limit max-bytes ({max})"
-            ))),
-            moved => Ok(moved),
-        }
+        request: Move,
+    ) -> BoxFuture<'a, Result<Moved, AdminError>> {
+        Box::pin(async move {
+            let spec = self.find(vhost, queue)?;
+            check_id(&spec, id)?;
+            check_not_locked(&spec)?;
+            check_not_internal(vhost, queue)?;
+            self.broker.check_admitting()?;
+            if !request.copy {
+                stream::refuse("moving messages", &spec)?;
+            }
+            self.check_destination(user, vhost, &request.to).await?;
+            let moving = Move { queue: spec.id, user: Actor::current_user(), ..request };
+            match call_leader(&self.broker, spec.host, &moving).await? {
+                // A request that has made progress reports it. The caller's next request then gets this error.
+                Moved { moved: 0, reached_max_bytes: Some(max), .. } => Err(AdminError::Unavailable(
+                    format!("the next message would exceed vhost limit max-bytes ({max})"),
+                )),
+                moved => Ok(moved),
+            }
+        })
     }
 
-    fn route(
+    /// Explains how a message with this key and these headers would be routed.
+    pub fn route(
         &self,
         vhost: &str,
         exchange: &str,

@@ -1,4 +1,4 @@
-//! Implements the operator interface on top of this node's state.
+//! The queries and operations of the HTTP API and of links. Each module adds one subject's methods to [`Operator`].
 
 pub mod admin;
 mod alterations;
@@ -39,10 +39,12 @@ mod undelete;
 mod unshipped;
 
 pub use backlog::{BacklogQueue, LinkedQueue, Put};
+pub use reader::CatalogueReader;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use warren_proto::catalogue::Command;
 use warren_proto::session::{SessionRequest, SessionResponse};
@@ -50,7 +52,6 @@ use warren_raft::Backup;
 use warren_types::{QueueHost, QueueSpec};
 
 use self::admin::{AdminError, BindingInfo};
-use self::reader::Reader;
 use self::readiness::Readiness;
 use crate::context::Broker;
 use crate::standby::state::StandbyNode;
@@ -62,10 +63,10 @@ const COUNTS_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The operator interface of one node.
-pub(crate) struct Operator {
+pub struct Operator {
     broker: Arc<Broker>,
     standby: Arc<StandbyNode>,
-    reader: Arc<Reader>,
+    reader: Arc<CatalogueReader>,
     readiness: Readiness,
     topology: topology::Topology,
     /// The backup in progress, if any.
@@ -75,7 +76,7 @@ pub(crate) struct Operator {
 impl Operator {
     pub(crate) fn new(broker: Arc<Broker>, standby: Arc<StandbyNode>) -> Self {
         let topology = topology::Topology::new(Arc::clone(&broker));
-        let reader = Arc::new(Reader::new(Arc::clone(&broker)));
+        let reader = Arc::new(CatalogueReader::new(Arc::clone(&broker)));
         Self { broker, standby, reader, readiness: Readiness::default(), topology, backup: Mutex::default() }
     }
 
@@ -107,7 +108,7 @@ impl Operator {
         queue.map_or(Ok(()), |queue| clients::check_not_locked(&queue))
     }
 
-    async fn change(&self, command: Command) -> Result<bool, AdminError> {
-        Ok(self.broker.change(command).await?.created)
+    fn change(&self, command: Command) -> BoxFuture<'_, Result<bool, AdminError>> {
+        Box::pin(async move { Ok(self.broker.change(command).await?.created) })
     }
 }

@@ -1,11 +1,11 @@
-//! Implements [`Previews`]. The catalogue's lock is held only to take a draft, and everything whose cost grows with
+//! Previews changes. The catalogue's lock is held only to take a draft, and everything whose cost grows with
 //! the number of queues runs on a blocking thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::Semaphore;
 use warren_catalogue::preview::{Backlogs, expired_entries_request};
@@ -15,9 +15,7 @@ use warren_proto::operate::{OperatorRequest, Reply};
 use warren_types::{AmqpError, QueueId, QueueSpec, UnixMillis};
 
 use super::Operator;
-use super::admin::{
-    AdminError, Census as _, Command, CountsTimeout, Effects, Explanation, PolicyInfo, Preview, Previews,
-};
+use super::admin::{AdminError, Command, CountsTimeout, Effects, Explanation, PolicyInfo, Preview};
 use crate::clock;
 use crate::context::Broker;
 
@@ -29,9 +27,13 @@ const HISTORIES_MAX: usize = 1000;
 const CONCURRENT_REQUESTS: usize = 16;
 const HISTORIES_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[async_trait]
-impl Previews for Operator {
-    fn policy_command(&self, policies: Vec<PolicyInfo>) -> Result<Command, AdminError> {
+/// No method changes anything.
+impl Operator {
+    /// Builds the command that sets these policies, for [`Self::preview`]. Of two with one name, the later wins.
+    ///
+    /// # Errors
+    /// Returns a 406 error if a policy's `apply_to` is invalid.
+    pub fn policy_command(&self, policies: Vec<PolicyInfo>) -> Result<Command, AdminError> {
         let mut records = BTreeMap::new();
         for policy in policies {
             let record = policy.into_record_for(&self.broker.catalogue().read())?;
@@ -40,27 +42,42 @@ impl Previews for Operator {
         Ok(Command::SetPolicies(records.into_values().collect()))
     }
 
-    async fn preview(&self, commands: Vec<Command>, timeout: CountsTimeout) -> Result<Effects, AdminError> {
-        let permit = COMPARISONS.acquire().await.map_err(|_| stopping())?;
-        let broker = Arc::clone(&self.broker);
-        let comparison = warren_raft::blocking(move || {
-            // The thread keeps the permit even if the caller gives up.
-            let _permit = permit;
-            compare(&broker, commands).map(|preview| (preview.hosts_at_risk(), preview))
-        });
-        let (hosts, preview) = comparison.await.map_err(|_| stopping())??;
-        let now = clock::now();
-        let histories = preview.histories_at_risk().take(HISTORIES_MAX);
-        let histories = histories.map(|(queue, ttl_ms)| (Arc::clone(queue), ttl_ms)).collect();
-        let (counts, histories) = tokio::join!(self.counts(&hosts, timeout), self.summaries(histories, now));
-        let effects = warren_raft::blocking(move || {
-            let losses = preview.losses(&Backlogs { now, counts, histories });
-            Effects { preview, losses }
-        });
-        effects.await.map_err(|_| stopping())
+    /// Tries commands on a copy of this node's catalogue, and asks the leaders for the counts of the queues that may
+    /// lose data. A leader that does not respond in time leaves its counts unknown.
+    ///
+    /// The node completes each command as it would before proposing it, for example with a new queue's default type.
+    ///
+    /// # Errors
+    /// Returns the error of the first command that would be refused.
+    pub fn preview(
+        &self,
+        commands: Vec<Command>,
+        timeout: CountsTimeout,
+    ) -> BoxFuture<'_, Result<Effects, AdminError>> {
+        Box::pin(async move {
+            let permit = COMPARISONS.acquire().await.map_err(|_| stopping())?;
+            let broker = Arc::clone(&self.broker);
+            let comparison = warren_raft::blocking(move || {
+                // The thread keeps the permit even if the caller gives up.
+                let _permit = permit;
+                compare(&broker, commands).map(|preview| (preview.hosts_at_risk(), preview))
+            });
+            let (hosts, preview) = comparison.await.map_err(|_| stopping())??;
+            let now = clock::now();
+            let histories = preview.histories_at_risk().take(HISTORIES_MAX);
+            let histories = histories.map(|(queue, ttl_ms)| (Arc::clone(queue), ttl_ms)).collect();
+            let (counts, histories) =
+                tokio::join!(self.counts(&hosts, timeout), self.summaries(histories, now));
+            let effects = warren_raft::blocking(move || {
+                let losses = preview.losses(&Backlogs { now, counts, histories });
+                Effects { preview, losses }
+            });
+            effects.await.map_err(|_| stopping())
+        })
     }
 
-    fn explain_queue(&self, vhost: &str, name: &str) -> Option<Explanation> {
+    /// Explains a queue's settings. Returns `None` if the queue does not exist.
+    pub fn explain_queue(&self, vhost: &str, name: &str) -> Option<Explanation> {
         let catalogue = self.broker.catalogue().read();
         Some(catalogue.explain_queue(catalogue.queue(vhost, name)?, self.broker.node_defaults()))
     }

@@ -1,4 +1,4 @@
-//! Implements [`CatalogueReader`].
+//! Reads queues and bindings from the catalogue.
 //!
 //! A command that waits for the catalogue lock also blocks all later readers, including publishers. Long scans
 //! therefore release the lock after each batch.
@@ -11,8 +11,7 @@ use warren_proto::catalogue::{BindingRecord, Destination};
 use warren_types::{FieldTable, QueueHost, QueueId, QueueSettings, QueueSpec};
 
 use super::admin::{
-    BindingInfo, CatalogueReader, Counts, DeadLetterTarget, OldDeclaration, QueueChanges, QueueCursor,
-    QueueInfo,
+    BindingInfo, Counts, DeadLetterTarget, OldDeclaration, QueueChanges, QueueCursor, QueueInfo,
 };
 use super::groups;
 use crate::context::Broker;
@@ -22,11 +21,15 @@ const BATCH_SIZE: usize = 512;
 /// Maximum length of a list that is read at once instead of with a scan of all queues.
 const SHORT_LIST_MAX: usize = 4_096;
 
-pub(super) struct Reader {
+/// Reads queues and bindings from this node's catalogue. The broker's hidden queues are never listed.
+///
+/// No method holds the catalogue lock for long, but those that return lists take time in proportion to the
+/// number of queues. Call them on a blocking thread.
+pub struct CatalogueReader {
     broker: Arc<Broker>,
 }
 
-impl Reader {
+impl CatalogueReader {
     pub(super) fn new(broker: Arc<Broker>) -> Self {
         Self { broker }
     }
@@ -90,16 +93,19 @@ impl Reader {
     }
 }
 
-impl CatalogueReader for Reader {
-    fn spec_by_id(&self, queue: QueueId) -> Option<Arc<QueueSpec>> {
+impl CatalogueReader {
+    /// Looks up a queue's definition by ID.
+    pub fn spec_by_id(&self, queue: QueueId) -> Option<Arc<QueueSpec>> {
         self.broker.catalogue().read().queue_by_id(queue).cloned()
     }
 
-    fn deleted_spec(&self, queue: QueueId) -> Option<Arc<QueueSpec>> {
+    /// Looks up the definition of a deleted queue that still has a history or parked messages.
+    pub fn deleted_spec(&self, queue: QueueId) -> Option<Arc<QueueSpec>> {
         Some(Arc::clone(&self.broker.catalogue().read().deleted_queue(queue)?.spec))
     }
 
-    fn queue_info(&self, spec: Arc<QueueSpec>, counts: Option<Counts>) -> QueueInfo {
+    /// Describes a queue's placement and policies, together with `counts`.
+    pub fn queue_info(&self, spec: Arc<QueueSpec>, counts: Option<Counts>) -> QueueInfo {
         let leader = self.broker.queue_leader(spec.host);
         let members = match spec.host {
             QueueHost::Node(node, _) => vec![node],
@@ -150,15 +156,18 @@ impl CatalogueReader for Reader {
         }
     }
 
-    fn old_declarations(&self, queue: QueueId) -> Vec<OldDeclaration> {
+    /// The earlier declarations of the queue that clients may still use, oldest first.
+    pub fn old_declarations(&self, queue: QueueId) -> Vec<OldDeclaration> {
         self.broker.declaration_uses.old_declarations(&self.broker.catalogue().read(), queue)
     }
 
-    fn is_declared_by(&self, vhost: &str, queue: QueueId, user: &str) -> bool {
+    /// Whether `user` declared the queue.
+    pub fn is_declared_by(&self, vhost: &str, queue: QueueId, user: &str) -> bool {
         self.broker.catalogue().read().declarer(vhost, queue) == Some(user)
     }
 
-    fn has_dead_letter_exchange(&self, queue: QueueId) -> bool {
+    /// Whether the queue has a dead-letter exchange, from its arguments or a policy.
+    pub fn has_dead_letter_exchange(&self, queue: QueueId) -> bool {
         let catalogue = self.broker.catalogue().read();
         catalogue.queue_by_id(queue).is_some_and(|spec| {
             spec.arguments.contains_key("x-dead-letter-exchange")
@@ -166,7 +175,8 @@ impl CatalogueReader for Reader {
         })
     }
 
-    fn dead_letter_target(&self, queue: QueueId) -> Option<DeadLetterTarget> {
+    /// Where the queue sends its dead letters, unless it drops them or routes them by their own keys alone.
+    pub fn dead_letter_target(&self, queue: QueueId) -> Option<DeadLetterTarget> {
         // Merging a queue's settings is much slower than this check.
         if !self.has_dead_letter_exchange(queue) {
             return None;
@@ -178,23 +188,27 @@ impl CatalogueReader for Reader {
         DeadLetterTarget::of(&spec.name, exchange, settings.dead_letter_routing_key.as_deref())
     }
 
-    fn abandoned_sessions(&self) -> Vec<OfflineSession> {
+    /// Returns the persistent MQTT sessions that have been offline for so long that they seem abandoned, the longest first.
+    pub fn abandoned_sessions(&self) -> Vec<OfflineSession> {
         let now = self.broker.majority_time();
         self.broker.catalogue().read().offline_sessions(now, ABANDONED_AFTER_MS)
     }
 
-    fn policy_conflict(&self, queue: QueueId) -> Option<String> {
+    /// The reason why one of the queue's policies or arguments is not in effect.
+    pub fn policy_conflict(&self, queue: QueueId) -> Option<String> {
         let catalogue = self.broker.catalogue().read();
         catalogue.policy_conflict(catalogue.queue_by_id(queue)?)
     }
 
-    fn queue_specs(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>> {
+    /// Lists the queue definitions of one virtual host, or of all. Sorted by virtual host and name.
+    pub fn queue_specs(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>> {
         let mut specs = self.queues(vhost);
         specs.sort_unstable_by(|one, other| (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name)));
         specs
     }
 
-    fn queue_changes(&self, since: Option<QueueCursor>) -> QueueChanges {
+    /// Returns the changes to the set of queues after `since`, or all queues if `since` is `None` or too old.
+    pub fn queue_changes(&self, since: Option<QueueCursor>) -> QueueChanges {
         let handle = self.broker.catalogue();
         let period = Some(self.broker.serving_period()).filter(|period| !period.has_ended());
         let period = period.map(|period| period.number());
@@ -239,7 +253,9 @@ impl CatalogueReader for Reader {
         QueueChanges { cursor, is_complete, removed, added }
     }
 
-    fn bindings(&self, vhost: Option<&str>) -> Vec<BindingInfo> {
+    /// Lists the bindings of one virtual host, or of all, including the implicit bindings of the default
+    /// exchange.
+    pub fn bindings(&self, vhost: Option<&str>) -> Vec<BindingInfo> {
         let specs = self.queue_specs(vhost);
         let mut bindings: Vec<BindingInfo> = specs.iter().map(|spec| implicit_binding(spec)).collect();
         let vhosts: Vec<String> = match vhost {
@@ -254,7 +270,8 @@ impl CatalogueReader for Reader {
         bindings
     }
 
-    fn bindings_from(&self, vhost: &str, exchange: &str) -> Vec<BindingInfo> {
+    /// Lists the bindings whose source is the exchange.
+    pub fn bindings_from(&self, vhost: &str, exchange: &str) -> Vec<BindingInfo> {
         if exchange.is_empty() {
             return self.queue_specs(Some(vhost)).iter().map(|spec| implicit_binding(spec)).collect();
         }
@@ -267,7 +284,8 @@ impl CatalogueReader for Reader {
         bindings
     }
 
-    fn bindings_to(&self, vhost: &str, destination: &str, to_queue: bool) -> Vec<BindingInfo> {
+    /// Lists the bindings to a queue or an exchange. The cost depends only on their number.
+    pub fn bindings_to(&self, vhost: &str, destination: &str, to_queue: bool) -> Vec<BindingInfo> {
         let catalogue = self.broker.catalogue().read();
         if !to_queue {
             return catalogue.bindings_to_exchange(vhost, destination).map(binding_info).collect();

@@ -1,19 +1,20 @@
-//! Implements [`Replay`]. Messages bypass routing, so that they keep their exchange and routing key and reach no
+//! Replays the messages that a former primary did not ship.
+//!
+//! Messages bypass routing, so that they keep their exchange and routing key and reach no
 //! queue that already has them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use warren_catalogue::is_stream;
 use warren_message::amqp10::Sections;
 use warren_types::chunk::{Chunk, chunk_message};
 use warren_types::{Message, MessageFormat, QueueSpec, SessionPublish, ShortStr};
 
 use super::Operator;
-use super::admin::{Replay, ReplayMessage};
+use super::admin::ReplayMessage;
 use super::clients::{check_not_locked, checked_size};
 use super::replay_producers::{SavedRange, StoredEntries};
 use crate::clock;
@@ -29,62 +30,66 @@ const QUEUE_MISSING: &str = "the queue does not exist";
 const OFFSET_MAX: u64 = 1 << 48;
 const MALFORMED: &str = "the original message is malformed";
 
-#[async_trait]
-impl Replay for Operator {
-    async fn replay(&self, messages: Vec<ReplayMessage>) -> Vec<(usize, String)> {
-        let (mut failed, mut indexes, mut publishes) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut prepared, mut ranges) = (Vec::new(), BTreeMap::new());
-        for (index, saved) in messages.into_iter().enumerate() {
-            let cut_offset = saved.cut_offset.min(OFFSET_MAX);
-            match self.prepare_replay(saved) {
-                Ok((_, publish)) if is_rest_of_batch(&publish.message) => {}
-                Ok((spec, publish)) => {
-                    let producer = producer_of(&publish.message).map(|(name, id)| {
-                        let first =
-                            SavedRange { spec: Arc::clone(&spec), cut_offset, first_id: id, last_id: id };
-                        let range = ranges.entry((spec.id, name.clone())).or_insert(first);
-                        (range.first_id, range.last_id) = (range.first_id.min(id), range.last_id.max(id));
-                        (spec.id, name)
-                    });
-                    prepared.push((index, spec.host, publish, producer));
-                }
-                Err(reason) => failed.push((index, reason)),
-            }
-        }
-        let connected = match ranges.is_empty() {
-            true => Vec::new(),
-            false => self.broker.streams.stream_activity().await.publishers,
-        };
-        let mut queries = Vec::new();
-        for ((_, name), range) in &ranges {
-            queries.push(StoredEntries::query(&self.broker.streams, name, range, &connected));
-        }
-        let stored = join_all(queries).await;
-        let stored: BTreeMap<_, _> = ranges.into_keys().zip(stored).collect();
-        for (index, host, mut publish, producer) in prepared {
-            let stored = producer.and_then(|producer| stored.get(&producer));
-            match stored.map(|stored| stored.as_ref().map(|stored| stored.admit(&mut publish.message))) {
-                Some(Err(error)) => failed.push((index, error.text.clone())),
-                Some(Ok(false)) => {}
-                Some(Ok(true)) | None => {
-                    indexes.push(index);
-                    publishes.push(vec![(host, publish)]);
+/// Appends saved messages to their queues. The caller must have checked that the user is an administrator.
+impl Operator {
+    /// Appends the messages in order, without routing them. Returns the index of each message that was not confirmed,
+    /// with the cause.
+    pub fn replay(&self, messages: Vec<ReplayMessage>) -> BoxFuture<'_, Vec<(usize, String)>> {
+        Box::pin(async move {
+            let (mut failed, mut indexes, mut publishes) = (Vec::new(), Vec::new(), Vec::new());
+            let (mut prepared, mut ranges) = (Vec::new(), BTreeMap::new());
+            for (index, saved) in messages.into_iter().enumerate() {
+                let cut_offset = saved.cut_offset.min(OFFSET_MAX);
+                match self.prepare_replay(saved) {
+                    Ok((_, publish)) if is_rest_of_batch(&publish.message) => {}
+                    Ok((spec, publish)) => {
+                        let producer = producer_of(&publish.message).map(|(name, id)| {
+                            let first =
+                                SavedRange { spec: Arc::clone(&spec), cut_offset, first_id: id, last_id: id };
+                            let range = ranges.entry((spec.id, name.clone())).or_insert(first);
+                            (range.first_id, range.last_id) = (range.first_id.min(id), range.last_id.max(id));
+                            (spec.id, name)
+                        });
+                        prepared.push((index, spec.host, publish, producer));
+                    }
+                    Err(reason) => failed.push((index, reason)),
                 }
             }
-        }
-        let outcomes =
-            InternalPublisher::new(&self.broker.sessions).publish(publishes, CONFIRM_TIMEOUT).await;
-        for (index, outcome) in indexes.into_iter().zip(outcomes) {
-            let reason = match outcome {
-                Some(Outcome::Stored) => continue,
-                Some(Outcome::Refused) => "the queue rejected the message; check its length limits",
-                Some(Outcome::QueueGone) => QUEUE_MISSING,
-                None => UNCONFIRMED,
+            let connected = match ranges.is_empty() {
+                true => Vec::new(),
+                false => self.broker.streams.stream_activity().await.publishers,
             };
-            failed.push((index, reason.to_owned()));
-        }
-        failed.sort();
-        failed
+            let mut queries = Vec::new();
+            for ((_, name), range) in &ranges {
+                queries.push(StoredEntries::query(&self.broker.streams, name, range, &connected));
+            }
+            let stored = join_all(queries).await;
+            let stored: BTreeMap<_, _> = ranges.into_keys().zip(stored).collect();
+            for (index, host, mut publish, producer) in prepared {
+                let stored = producer.and_then(|producer| stored.get(&producer));
+                match stored.map(|stored| stored.as_ref().map(|stored| stored.admit(&mut publish.message))) {
+                    Some(Err(error)) => failed.push((index, error.text.clone())),
+                    Some(Ok(false)) => {}
+                    Some(Ok(true)) | None => {
+                        indexes.push(index);
+                        publishes.push(vec![(host, publish)]);
+                    }
+                }
+            }
+            let outcomes =
+                InternalPublisher::new(&self.broker.sessions).publish(publishes, CONFIRM_TIMEOUT).await;
+            for (index, outcome) in indexes.into_iter().zip(outcomes) {
+                let reason = match outcome {
+                    Some(Outcome::Stored) => continue,
+                    Some(Outcome::Refused) => "the queue rejected the message; check its length limits",
+                    Some(Outcome::QueueGone) => QUEUE_MISSING,
+                    None => UNCONFIRMED,
+                };
+                failed.push((index, reason.to_owned()));
+            }
+            failed.sort();
+            failed
+        })
     }
 }
 

@@ -1,44 +1,48 @@
-//! Implements [`Timelines`], and the request with which a node reads another node's records.
+//! Collects the timelines of this node and of its peers.
 //!
 //! The request is a marker and a [`Range`] in JSON. The response has the format of the timeline's file.
 
-use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use warren_api::timeline::{MissingNode, Range, Source};
 use warren_rpc::{CallError, RpcError};
 use warren_types::NodeId;
 
 use super::Operator;
-use super::admin::{Timeline, Timelines};
+use super::admin::Timeline;
 use crate::cluster::requests::NODE_TIMEOUT;
 use crate::context::Broker;
 
 /// The first byte of the request. An older release refuses it, because no Protocol Buffers message starts with it.
 const MARKER: u8 = 5;
 
-#[async_trait]
-impl Timelines for Operator {
-    fn timeline(&self) -> &Timeline {
+/// Records and collects timelines.
+impl Operator {
+    /// This node's timeline.
+    pub fn timeline(&self) -> &Timeline {
         self.broker.timeline()
     }
 
-    async fn timelines(&self, range: Range) -> (Vec<Source>, Vec<MissingNode>) {
-        let broker = &self.broker;
-        let mut peers =
-            Vec::from_iter(broker.catalogue().read().nodes().map(|node| (node.name.clone(), node.id)));
-        peers.retain(|(_, id)| *id != broker.node());
-        peers.sort_unstable();
-        let responses = join_all(peers.iter().map(|(_, id)| request(broker, *id, range))).await;
-        let own = Source { node: broker.config().node_name.clone(), lines: broker.timeline().select(range) };
-        let (mut sources, mut missing) = (vec![own], Vec::new());
-        for ((node, _), response) in peers.into_iter().zip(responses) {
-            match response {
-                Ok(lines) => sources.push(Source { node, lines: lines.into() }),
-                Err(reason) => missing.push(MissingNode { name: Some(node), reason: reason.to_owned() }),
+    /// Returns the records of a period from every node that responds, and the other nodes.
+    pub fn timelines(&self, range: Range) -> BoxFuture<'_, (Vec<Source>, Vec<MissingNode>)> {
+        Box::pin(async move {
+            let broker = &self.broker;
+            let mut peers =
+                Vec::from_iter(broker.catalogue().read().nodes().map(|node| (node.name.clone(), node.id)));
+            peers.retain(|(_, id)| *id != broker.node());
+            peers.sort_unstable();
+            let responses = join_all(peers.iter().map(|(_, id)| request(broker, *id, range))).await;
+            let own =
+                Source { node: broker.config().node_name.clone(), lines: broker.timeline().select(range) };
+            let (mut sources, mut missing) = (vec![own], Vec::new());
+            for ((node, _), response) in peers.into_iter().zip(responses) {
+                match response {
+                    Ok(lines) => sources.push(Source { node, lines: lines.into() }),
+                    Err(reason) => missing.push(MissingNode { name: Some(node), reason: reason.to_owned() }),
+                }
             }
-        }
-        (sources, missing)
+            (sources, missing)
+        })
     }
 }
 

@@ -10,8 +10,8 @@ use warren_types::{AMQPValue, QueueSpec, ReplyCode, UnixMillis};
 
 use super::Operator;
 use super::admin::{
-    Admin as _, AdminError, Alterations as _, BindingInfo, DeletedQueue, HistoryFilter, ReplayCursor,
-    ReplayProgress, ReplayRequest, Undeleted,
+    AdminError, BindingInfo, DeletedQueue, HistoryFilter, ReplayCursor, ReplayProgress, ReplayRequest,
+    Undeleted,
 };
 use super::history::Growth;
 use crate::access::Principal;

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use warren_broker::access::Names;
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_broker::auth::Permission::{Configure, Read, Write};
 use warren_broker::auth::ResourceKind::{Exchange, Queue};
 
@@ -14,7 +14,7 @@ use crate::uri::AmqpUri;
 pub(super) const UPSTREAM_PREFIX: &str = "federation: ";
 
 /// Returns the ends of an upstream's links that depend on its owner's permissions.
-pub(crate) fn local_ends(admin: &dyn Admin, vhost: &str, value: &Value) -> Vec<LocalEnd> {
+pub(crate) fn local_ends(admin: &Operator, vhost: &str, value: &Value) -> Vec<LocalEnd> {
     let mut downstream = LocalEnd::new(&AmqpUri::local(), vhost);
     downstream.require(Write, Exchange, Names::ALL);
     downstream.request_all_keys(Write, Names::ALL);

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use warren_broker::admin::{Admin, ExchangeInfo, ParameterRecord, Pattern, PolicyInfo};
+use warren_broker::admin::{ExchangeInfo, Operator, ParameterRecord, Pattern, PolicyInfo};
 use warren_broker::interfaces::links::{Owner, PURPOSE_ARGUMENT};
 use warren_types::QueueSpec;
 use warren_types::table::AMQPValue;
@@ -181,7 +181,7 @@ fn selector(policy: &PolicyInfo) -> Option<UpstreamSelector> {
 }
 
 /// Returns all federation links that the policies require.
-pub(crate) fn links(admin: &dyn Admin, parameters: &[ParameterRecord]) -> Vec<FederationLink> {
+pub(crate) fn links(admin: &Operator, parameters: &[ParameterRecord]) -> Vec<FederationLink> {
     let mut by_vhost: BTreeMap<&str, Upstreams> = BTreeMap::new();
     for parameter in parameters.iter().filter(|one| matches!(one.component.as_str(), UPSTREAM | UPSTREAM_SET))
     {

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use warren_api::migrate::{NO_STREAM_ADDRESS, Tracking};
 use warren_api::{MigratingQueue, MigratingStream, QueueCheck, RetainedCopy, RetainedTopics};
-use warren_broker::admin::{Admin, AdminError, ParameterRecord};
+use warren_broker::admin::{AdminError, Operator, ParameterRecord};
 use warren_broker::interfaces::links::{MigrationChange, QueueToMigrate};
 use warren_config::LinkLimits;
 
@@ -34,7 +34,7 @@ pub(crate) fn describe(
     })
 }
 
-pub(crate) async fn apply(admin: &dyn Admin, change: MigrationChange<'_>) -> Result<(), AdminError> {
+pub(crate) async fn apply(admin: &Operator, change: MigrationChange<'_>) -> Result<(), AdminError> {
     match change {
         MigrationChange::Begin(uri, http, queues) => super::begin(admin, uri, http, &queues).await,
         MigrationChange::Link(queues) => super::link(admin, &queues).await,

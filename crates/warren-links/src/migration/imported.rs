@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use warren_api::migrate::fingerprint;
-use warren_broker::admin::{Admin, AdminError, ParameterRecord};
+use warren_broker::admin::{AdminError, Operator, ParameterRecord};
 
 use super::{Migration, set_all};
 
@@ -29,7 +29,7 @@ pub(crate) fn imported(parameters: &[ParameterRecord]) -> Vec<String> {
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write
 /// fails.
-pub(crate) async fn record_imported(admin: &dyn Admin, fingerprints: &[String]) -> Result<(), AdminError> {
+pub(crate) async fn record_imported(admin: &Operator, fingerprints: &[String]) -> Result<(), AdminError> {
     Migration::current(&admin.parameters()).ok_or(AdminError::NotFound)?;
     let record = |chunk: &[String]| {
         let value = Value::from(chunk);
@@ -42,7 +42,7 @@ pub(crate) async fn record_imported(admin: &dyn Admin, fingerprints: &[String]) 
 }
 
 /// Removes all fingerprints.
-pub(super) async fn clear(admin: &dyn Admin) -> Result<(), AdminError> {
+pub(super) async fn clear(admin: &Operator) -> Result<(), AdminError> {
     for record in admin.parameters().into_iter().filter(is_record) {
         admin.clear_parameter(None, "", &record.name).await?;
     }

@@ -28,7 +28,7 @@ use futures_util::stream::iter;
 use serde_json::{Map, Value, json};
 use warren_api::MigrationStreamOptions as StreamOptions;
 use warren_api::migrate::{Mode, fingerprint, parse_address};
-use warren_broker::admin::{Admin, AdminError, ParameterRecord};
+use warren_broker::admin::{AdminError, Operator, ParameterRecord};
 use warren_broker::{AWAITS_BACKLOG, BacklogQueue, LinkLimits, LinkedQueue};
 use warren_types::MIGRATION_PARAMETER;
 
@@ -139,7 +139,7 @@ async fn dial_listener(
 /// Returns an [`AdminError`] if a write fails. The migration may then have started with only some of the
 /// queues. Call [`link`] to add the rest.
 pub(crate) async fn begin(
-    admin: &dyn Admin,
+    admin: &Operator,
     uri: &str,
     http: &str,
     queues: &[(String, String)],
@@ -168,7 +168,7 @@ pub(crate) async fn begin(
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write
 /// fails.
-pub(crate) async fn link(admin: &dyn Admin, new: &[(String, String)]) -> Result<(), AdminError> {
+pub(crate) async fn link(admin: &Operator, new: &[(String, String)]) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let migration = Migration::current(&parameters).ok_or(AdminError::NotFound)?;
     let linked: BTreeSet<_> = queues(&parameters).into_iter().map(|(vhost, name, _)| (vhost, name)).collect();
@@ -183,7 +183,7 @@ pub(crate) async fn link(admin: &dyn Admin, new: &[(String, String)]) -> Result<
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write
 /// fails.
-pub(crate) async fn set_mode(admin: &dyn Admin, mode: Mode, converts: bool) -> Result<(), AdminError> {
+pub(crate) async fn set_mode(admin: &Operator, mode: Mode, converts: bool) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let migration = Migration::current(&parameters).ok_or(AdminError::NotFound)?;
     let was_returning = migration.mode == Mode::Return;
@@ -198,7 +198,7 @@ pub(crate) async fn set_mode(admin: &dyn Admin, mode: Mode, converts: bool) -> R
 }
 
 /// Sets parameters concurrently, because a broker may have very many queues.
-async fn set_all(admin: &dyn Admin, records: Vec<ParameterRecord>) -> Result<(), AdminError> {
+async fn set_all(admin: &Operator, records: Vec<ParameterRecord>) -> Result<(), AdminError> {
     let set = |record| async { admin.set_parameter(record).await.map(drop) };
     iter(records.into_iter().map(Ok)).try_for_each_concurrent(CONCURRENT_WRITES, set).await
 }
@@ -208,7 +208,7 @@ async fn set_all(admin: &dyn Admin, records: Vec<ParameterRecord>) -> Result<(),
 ///
 /// # Errors
 /// Returns [`AdminError::NotFound`] if the queue is not linked, or another [`AdminError`] if the write fails.
-pub(crate) async fn release(admin: &dyn Admin, vhost: &str, queue: &str) -> Result<(), AdminError> {
+pub(crate) async fn release(admin: &Operator, vhost: &str, queue: &str) -> Result<(), AdminError> {
     let linked = queues(&admin.parameters());
     if !linked.iter().any(|(linked_vhost, name, _)| linked_vhost == vhost && name == queue) {
         return Err(AdminError::NotFound);
@@ -220,7 +220,7 @@ pub(crate) async fn release(admin: &dyn Admin, vhost: &str, queue: &str) -> Resu
 ///
 /// # Errors
 /// Returns an [`AdminError`] if a write fails. The call is safe to retry.
-pub(crate) async fn end(admin: &dyn Admin) -> Result<(), AdminError> {
+pub(crate) async fn end(admin: &Operator) -> Result<(), AdminError> {
     let parameters = admin.parameters();
     let linked = iter(queues(&parameters).into_iter().map(Ok));
     linked

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use serde_json::Map;
 use warren_api::migrate::REPLY_QUEUE_PREFIX;
-use warren_broker::admin::{Admin, AdminError};
+use warren_broker::admin::{AdminError, Operator};
 use warren_message::amqp10::uri::queue_address;
 use warren_message::amqp10::{MessageProperties, Sections, Value, decode};
 use warren_message::{Properties, with_reply_to};
@@ -29,7 +29,7 @@ const EXPIRES_MS: i64 = 300_000;
 
 /// Returns the queue that the message's `reply-to` names, if it does not exist on this cluster.
 pub(super) fn foreign_reply_queue<'a>(
-    admin: &dyn Admin,
+    admin: &Operator,
     vhost: &str,
     message: &'a Message,
 ) -> Option<&'a str> {
@@ -44,7 +44,7 @@ pub(super) fn foreign_reply_queue<'a>(
 /// # Errors
 /// Returns an [`AdminError`] if the reply queue cannot be declared.
 pub(super) async fn redirect_reply(
-    admin: &dyn Admin,
+    admin: &Operator,
     vhost: &str,
     message: &mut Message,
 ) -> Result<(), AdminError> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
-use warren_broker::admin::{Admin, AdminError, ParameterRecord};
+use warren_broker::admin::{AdminError, Operator, ParameterRecord};
 
 use super::{Migration, Mode, dial_listener, fingerprint, parse_address, parse_migration_source, set_all};
 use crate::client::Login;
@@ -34,7 +34,7 @@ pub(crate) struct RetainedLink {
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write fails.
 pub(crate) async fn copy_retained(
-    admin: &dyn Admin,
+    admin: &Operator,
     vhost: &str,
     address: &str,
     mut filters: Vec<String>,
@@ -74,7 +74,7 @@ pub(crate) fn retained_links(parameters: &[ParameterRecord]) -> Vec<RetainedLink
 }
 
 /// Removes the links of all virtual hosts.
-pub(super) async fn clear(admin: &dyn Admin) -> Result<(), AdminError> {
+pub(super) async fn clear(admin: &Operator) -> Result<(), AdminError> {
     for record in admin.parameters().into_iter().filter(is_record) {
         admin.clear_parameter(None, "", &record.name).await?;
     }

@@ -3,7 +3,7 @@
 
 use warren_amqp10::address::Address;
 use warren_broker::access::{Grant, Names};
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_broker::auth::Permission::{self, Configure, Read, Write};
 use warren_broker::auth::ResourceKind::{self, Exchange, Queue};
 use warren_broker::interfaces::links::{Need, SHOVEL_QUEUE_PREFIX};
@@ -20,7 +20,7 @@ const GENERATED_PREFIX: &str = "amq.gen-";
 ///
 /// # Errors
 /// Returns a message for an address that this cluster does not support.
-pub(super) fn local_ends(admin: &dyn Admin, definition: &Definition) -> Result<Vec<LocalEnd>, String> {
+pub(super) fn local_ends(admin: &Operator, definition: &Definition) -> Result<Vec<LocalEnd>, String> {
     let mut ends = Vec::new();
     for uri in definition.source_uris.iter().filter(|uri| runs_as_owner(admin, uri)) {
         let mut needs = Needs::new(admin, uri);
@@ -77,12 +77,12 @@ fn exchange(name: &str) -> Names {
 
 /// Collects the needs of one end. `declared` has the arguments with which the shovel declares a missing queue.
 struct Needs<'a> {
-    admin: &'a dyn Admin,
+    admin: &'a Operator,
     end: LocalEnd,
 }
 
 impl<'a> Needs<'a> {
-    fn new(admin: &'a dyn Admin, uri: &AmqpUri) -> Self {
+    fn new(admin: &'a Operator, uri: &AmqpUri) -> Self {
         Self { admin, end: LocalEnd::new(uri, "/") }
     }
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 use warren_amqp10::address::Address;
-use warren_broker::admin::{Admin, AdminError, ParameterRecord};
+use warren_broker::admin::{AdminError, Operator, ParameterRecord};
 pub(crate) use warren_broker::interfaces::links::SHOVEL as COMPONENT;
 use warren_types::Feature;
 
@@ -50,7 +50,7 @@ const DELETE_RETRY_DELAY: Duration = Duration::from_secs(1);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the ends of a shovel that depend on its owner's permissions, or a message for an unsupported address or key.
-pub(crate) fn local_ends(admin: &dyn Admin, value: &Value) -> Result<Vec<LocalEnd>, String> {
+pub(crate) fn local_ends(admin: &Operator, value: &Value) -> Result<Vec<LocalEnd>, String> {
     if value.get("src-temporary-queue").is_some() && !is_enabled(admin, Feature::ShovelQueues) {
         return Err(
             "src-temporary-queue needs a finished upgrade; until then, the queue is temporary anyway"
@@ -184,7 +184,7 @@ impl Shovel {
     }
 
     /// Keeps a parameter that has been changed or created again, which the supervisor may not have noticed yet.
-    async fn clear_own_parameter(&self, admin: &dyn Admin) -> Result<(), AdminError> {
+    async fn clear_own_parameter(&self, admin: &Operator) -> Result<(), AdminError> {
         admin.linearize().await?;
         let (vhost, parameters) = (Some(self.vhost.as_str()), admin.parameters());
         let is_unchanged = parameters.iter().any(|one| self.is_defined_by(one) && one.value == self.value);

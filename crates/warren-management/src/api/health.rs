@@ -4,7 +4,7 @@ pub(crate) mod cluster;
 mod listeners;
 
 use warren_api::{Alarm, HealthCheck};
-use warren_broker::admin::{Admin, Role};
+use warren_broker::admin::{Operator, Role};
 
 use super::{ApiRequest, find_node};
 use crate::Management;
@@ -32,7 +32,7 @@ pub(crate) fn accepts_clients(management: &Management) -> Reply {
     probe_unless_suspended(management, serves_clients)
 }
 
-fn probe_unless_suspended(management: &Management, check: fn(&dyn Admin) -> Reply) -> Reply {
+fn probe_unless_suspended(management: &Management, check: fn(&Operator) -> Reply) -> Reply {
     match (management.suspension(), management.admin()) {
         (Some(reason), Some(admin)) if admin.ready().is_ok() => failed(reason),
         (Some(reason), None) => failed(reason),
@@ -41,12 +41,12 @@ fn probe_unless_suspended(management: &Management, check: fn(&dyn Admin) -> Repl
 }
 
 /// Runs a check that needs the broker. It fails while the node is starting.
-pub(crate) fn probe(management: &Management, check: impl FnOnce(&dyn Admin) -> Reply) -> Reply {
+pub(crate) fn probe(management: &Management, check: impl FnOnce(&Operator) -> Reply) -> Reply {
     management.admin().map_or_else(|| failed("the node is starting"), |admin| check(admin.as_ref()))
 }
 
 /// Passes if the node is below its connection limit.
-pub(crate) fn below_connection_limit(admin: &dyn Admin) -> Reply {
+pub(crate) fn below_connection_limit(admin: &Operator) -> Reply {
     let (connections, limit) = (admin.connections().len(), admin.connections_max());
     if connections < limit {
         return passed();
@@ -55,7 +55,7 @@ pub(crate) fn below_connection_limit(admin: &dyn Admin) -> Reply {
     Reply::check(&HealthCheck { connections: Some(connections as u64), ..HealthCheck::failed(&reason) })
 }
 
-fn serves_clients(admin: &dyn Admin) -> Reply {
+fn serves_clients(admin: &Operator) -> Reply {
     check_serving(admin).map_or_else(|reason| failed(&reason), |()| below_connection_limit(admin))
 }
 
@@ -94,7 +94,7 @@ impl ApiRequest<'_> {
     }
 }
 
-fn ready(admin: &dyn Admin) -> Reply {
+fn ready(admin: &Operator) -> Reply {
     match admin.ready() {
         Ok(()) => Reply::check(&HealthCheck { role: paired_role(admin), ..HealthCheck::ok() }),
         Err(reason) => failed(&reason),
@@ -102,16 +102,16 @@ fn ready(admin: &dyn Admin) -> Reply {
 }
 
 /// Returns the cluster's role, unless it is a primary that has never been paired.
-pub(crate) fn paired_role(admin: &dyn Admin) -> Option<String> {
+pub(crate) fn paired_role(admin: &Operator) -> Option<String> {
     let (role, epoch) = admin.standby_role();
     (epoch > 0 || role == Role::Held).then(|| role.as_str().to_owned())
 }
 
-fn serving(admin: &dyn Admin) -> Reply {
+fn serving(admin: &Operator) -> Reply {
     check_serving(admin).map_or_else(|reason| failed(&reason), |()| passed())
 }
 
-fn check_serving(admin: &dyn Admin) -> Result<(), String> {
+fn check_serving(admin: &Operator) -> Result<(), String> {
     let (role, _) = admin.standby_role();
     let reason = match role {
         Role::Primary => return admin.ready(),

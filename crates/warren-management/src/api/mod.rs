@@ -25,7 +25,7 @@ mod vhosts;
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_broker::admin::{Admin, StreamActivity};
+use warren_broker::admin::{Operator, StreamActivity};
 use warren_broker::interfaces::links::LinkAdmin;
 use warren_types::scalar::parse_boolean;
 
@@ -51,7 +51,7 @@ const NAME_MAX_BYTES: usize = 255;
 
 /// An authenticated request that has passed the checks of its route.
 pub(crate) struct ApiRequest<'a> {
-    pub(crate) admin: &'a dyn Admin,
+    pub(crate) admin: &'a Operator,
     pub(crate) links: &'a dyn LinkAdmin,
     pub(crate) caller: &'a Caller,
     pub(crate) query: &'a [(String, String)],

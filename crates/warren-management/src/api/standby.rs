@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize as _;
 use tokio::time::Instant;
 use warren_api::{StandbyCopy, StandbyPeer, StandbyToken, StandbyVerification};
-use warren_broker::admin::{Admin, AdminError, PairingOptions, Promotion, Role, StandbyStatus};
+use warren_broker::admin::{AdminError, Operator, PairingOptions, Promotion, Role, StandbyStatus};
 use warren_types::dates::DateFormat;
 
 pub(crate) use self::long_calls::LongCalls;
@@ -28,7 +28,7 @@ const SERVING_POLL_INTERVAL: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// Returns 409 with the cluster's role.
-pub(crate) fn require_primary(admin: &dyn Admin) -> Result<(), ApiError> {
+pub(crate) fn require_primary(admin: &Operator) -> Result<(), ApiError> {
     require_primary_role(admin.standby_role().0)
 }
 

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use warren_api::{AuthAttempts, AuthSettings, LoginResult, PasswordHash, Token};
 use warren_broker::RABBITMQ_VERSION;
-use warren_broker::admin::{Admin, Attempt};
+use warren_broker::admin::{Attempt, Operator};
 
 use super::{ApiRequest, find_node};
 use crate::auth::Caller;
@@ -82,7 +82,7 @@ fn describe_attempt(attempt: Attempt, by_source: bool) -> AuthAttempts {
 /// # Errors
 /// Returns 401 for a failed login.
 pub(crate) async fn log_in(
-    admin: &dyn Admin,
+    admin: &Operator,
     form: &Object,
     peer: Peer,
     user: &mut String,

@@ -1,7 +1,7 @@
 //! The metrics of this node's connections and channels, and of the exchanges that they publish to.
 
 use warren_broker::admin::{
-    Admin, ChannelCounts, ChannelInfo, ConnectionInfo, ExchangeFlow, NodeMetrics, SocketStats,
+    ChannelCounts, ChannelInfo, ConnectionInfo, ExchangeFlow, NodeMetrics, Operator, SocketStats,
 };
 
 use super::global::{
@@ -150,7 +150,7 @@ fn write_per_channel(page: &mut Page, prefix: &str, selection: &Selection, conne
 }
 
 /// Writes the per-exchange counters of the messages that this node's clients have published.
-pub(super) fn write_per_exchange(page: &mut Page, prefix: &str, admin: &dyn Admin, selection: &Selection) {
+pub(super) fn write_per_exchange(page: &mut Page, prefix: &str, admin: &Operator, selection: &Selection) {
     let mut flows = admin.local_exchange_traffic();
     flows.retain(|flow| selection.includes(&flow.vhost));
     let label = |flow: &ExchangeFlow| {

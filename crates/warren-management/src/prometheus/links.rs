@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 
 use super::{Page, View, escape_label};
 
 /// Writes the shovel and federation metrics. States that no link is in are omitted, except for `running`,
 /// which alert rules need.
-pub(super) fn links(page: &mut Page, admin: &dyn Admin, view: &View) {
+pub(super) fn links(page: &mut Page, admin: &Operator, view: &View) {
     let reports = admin.local_link_reports().into_iter();
     let reports: Vec<Value> = reports.filter_map(|report| serde_json::from_str(&report).ok()).collect();
     for (component, state, metric, help) in [

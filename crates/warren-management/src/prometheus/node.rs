@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 use std::time::UNIX_EPOCH;
 
-use warren_broker::admin::{Admin, NodeInfo, ProcessStats, Traffic};
+use warren_broker::admin::{NodeInfo, Operator, ProcessStats, Traffic};
 
 use super::global::seconds;
 use super::{Page, escape_label};
@@ -74,7 +74,7 @@ pub(super) fn start_time(page: &mut Page, process: &ProcessStats) {
 }
 
 /// Writes the login counters. `by_source` adds labels for the client's address and user name.
-pub(super) fn logins(page: &mut Page, prefix: &str, admin: &dyn Admin, by_source: bool) {
+pub(super) fn logins(page: &mut Page, prefix: &str, admin: &Operator, by_source: bool) {
     let attempts = admin.audit().attempts(by_source);
     let known = |protocol: &str| attempts.iter().any(|attempt| attempt.protocol == protocol);
     let missing: Vec<&str> =
@@ -102,7 +102,7 @@ pub(super) fn logins(page: &mut Page, prefix: &str, admin: &dyn Admin, by_source
 }
 
 /// Writes the state of the connections to other nodes, under the metric names that published alert rules use.
-pub(super) fn links(page: &mut Page, admin: &dyn Admin) {
+pub(super) fn links(page: &mut Page, admin: &Operator) {
     let nodes = admin.nodes();
     let this = nodes.iter().find(|node| node.this);
     let others = || nodes.iter().filter(|node| !node.this);

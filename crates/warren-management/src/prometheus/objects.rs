@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use warren_broker::admin::{Admin, NodeMetrics, QueueInfo};
+use warren_broker::admin::{NodeMetrics, Operator, QueueInfo};
 use warren_types::QueueHost;
 
 use super::selection::Selection;
@@ -33,7 +33,7 @@ const CLUSTER_FAMILIES: [&str; 3] = ["vhost_status", "exchange_names", "exchange
 /// Writes all metrics of each queue, connection and channel.
 pub(super) async fn per_object(
     page: &mut Page,
-    admin: &dyn Admin,
+    admin: &Operator,
     directory: &Arc<Directory>,
     figures: &NodeMetrics,
 ) {
@@ -47,7 +47,7 @@ pub(super) async fn per_object(
 /// Writes the selected families.
 pub(super) async fn detailed(
     page: &mut Page,
-    admin: &dyn Admin,
+    admin: &Operator,
     directory: &Arc<Directory>,
     selection: &Selection,
     figures: &NodeMetrics,
@@ -78,7 +78,7 @@ pub(super) async fn detailed(
 
 async fn objects(
     page: &mut Page,
-    admin: &dyn Admin,
+    admin: &Operator,
     directory: &Arc<Directory>,
     prefix: &'static str,
     selection: &Selection,
@@ -120,7 +120,7 @@ async fn objects(
 }
 
 /// Writes the cluster-wide metrics, which are the same on every node and must not be summed across nodes.
-async fn cluster(page: &mut Page, admin: &dyn Admin, selection: &Selection) {
+async fn cluster(page: &mut Page, admin: &Operator, selection: &Selection) {
     if selection.has("vhost_status") {
         let vhosts = admin.vhosts().into_iter().filter(|vhost| selection.includes(vhost));
         let rows = vhosts.map(|vhost| (format!("vhost=\"{}\"", escape_label(&vhost)), 1));

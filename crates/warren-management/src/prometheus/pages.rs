@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::Semaphore;
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 
 use super::View;
 use crate::error::ApiError;
@@ -58,7 +58,7 @@ impl Pages {
     /// Returns 503 if the node is stopping.
     pub(crate) async fn page(
         self: &Arc<Self>,
-        admin: &Arc<dyn Admin>,
+        admin: &Arc<Operator>,
         stats: &Arc<Stats>,
         view: View,
     ) -> Result<Body, ApiError> {

@@ -2,7 +2,7 @@
 //! Warren has one per shard. `/metrics` sums them over the node's groups. The per-object pages have a `shard`
 //! label, which is `metadata` for the metadata group.
 
-use warren_broker::admin::{Admin, NodeMetrics, ShardInfo, StoreMetrics};
+use warren_broker::admin::{NodeMetrics, Operator, ShardInfo, StoreMetrics};
 
 use super::Page;
 use super::global::seconds;
@@ -20,7 +20,7 @@ const METRICS: [(&str, &str, &str, Getter); 5] = [
 const LATENCY_HELP: &str = "Commit latency of the most recent log entry, in seconds.";
 
 /// Returns the groups that this node has a replica of.
-fn local_shards(admin: &dyn Admin) -> Vec<ShardInfo> {
+fn local_shards(admin: &Operator) -> Vec<ShardInfo> {
     let mut shards = admin.shards();
     shards.retain(|shard| shard.last_log.is_some());
     shards
@@ -32,7 +32,7 @@ pub(super) fn write_leader_moves(page: &mut Page, figures: &NodeMetrics) {
     page.rows("warren_leader_moves_total", help, series);
 }
 
-pub(super) fn write_totals(page: &mut Page, admin: &dyn Admin, figures: &NodeMetrics) {
+pub(super) fn write_totals(page: &mut Page, admin: &Operator, figures: &NodeMetrics) {
     let shards = local_shards(admin);
     for (older, newer, help, of) in METRICS {
         let sum: u64 = shards.iter().filter_map(of).sum();
@@ -74,7 +74,7 @@ pub(super) fn log(page: &mut Page, log: &StoreMetrics) {
     page.gauge("warren_log_recent_bytes", "Bytes of recent log entries cached in memory.", log.tail_bytes);
 }
 
-pub(super) fn write_per_shard(page: &mut Page, prefix: &str, admin: &dyn Admin, figures: &NodeMetrics) {
+pub(super) fn write_per_shard(page: &mut Page, prefix: &str, admin: &Operator, figures: &NodeMetrics) {
     let label = |shard: &ShardInfo| match shard.shard {
         Some(shard) => format!("shard=\"{}\"", shard.0),
         None => "shard=\"metadata\"".to_owned(),

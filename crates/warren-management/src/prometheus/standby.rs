@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use warren_broker::admin::{Admin, Role, Stage};
+use warren_broker::admin::{Operator, Role, Stage};
 
 use super::Page;
 
@@ -11,7 +11,7 @@ const STAGES: [Stage; 5] =
     [Stage::Copying, Stage::Following, Stage::Draining, Stage::Promoting, Stage::AwaitingRejoin];
 
 /// Writes nothing if the cluster is not paired.
-pub(super) async fn write(page: &mut Page, admin: &dyn Admin) {
+pub(super) async fn write(page: &mut Page, admin: &Operator) {
     // The status may need a request to another node, which a cluster that was never paired does not send.
     let (_, epoch) = admin.standby_role();
     if epoch == 0 {

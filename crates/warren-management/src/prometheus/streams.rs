@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_broker::admin::{Admin, StreamActivity};
+use warren_broker::admin::{Operator, StreamActivity};
 use warren_types::QueueSpec;
 
 use super::{Page, escape_label};
@@ -19,7 +19,7 @@ pub(super) fn write_max_lag(page: &mut Page, activity: &StreamActivity) {
 pub(super) fn write_lag_per_stream(
     page: &mut Page,
     prefix: &str,
-    admin: &dyn Admin,
+    admin: &Operator,
     is_selected: impl Fn(&QueueSpec) -> bool,
 ) {
     let mut lags: BTreeMap<(String, String), u64> = BTreeMap::new();

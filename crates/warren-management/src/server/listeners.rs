@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use warren_api::{Table, WebContext};
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_tls::server::{Expiries, ServerTls};
 use warren_types::dates::{LATEST_MS, format_time, unix_ms};
 
@@ -31,7 +31,7 @@ impl Listener {
     }
 
     /// Returns the expiry times of the listener's certificates, if it has any.
-    pub(crate) fn expiries(&self, admin: &dyn Admin) -> Option<Expiries> {
+    pub(crate) fn expiries(&self, admin: &Operator) -> Option<Expiries> {
         match self.protocol {
             "clustering" => admin.cluster_certificates(),
             _ => self.tls.as_ref().map(ServerTls::expiries),

@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 use warren_broker::Principal;
 use warren_broker::access::LoginError;
-use warren_broker::admin::{AUTH_CACHE_PARAMETER, Admin};
+use warren_broker::admin::{AUTH_CACHE_PARAMETER, Operator};
 
 pub(crate) use self::store::PARAMETER_PREFIX;
 use self::store::{LIFETIME_S, Proof, Session, Store, evict_from_catalogue, latest_end_s, now_s};
@@ -77,7 +77,7 @@ pub(crate) struct Login {
 
 impl Login {
     /// Records how `caller` has just authenticated.
-    pub(crate) fn new(admin: &dyn Admin, caller: &Caller, headers: &HeaderMap, peer: Peer) -> Self {
+    pub(crate) fn new(admin: &Operator, caller: &Caller, headers: &HeaderMap, peer: Peer) -> Self {
         Self {
             caller: caller.clone(),
             password: password_digest(admin, &caller.name).unwrap_or_default(),
@@ -95,7 +95,7 @@ impl Sessions {
     /// cross-site.
     pub(crate) async fn caller(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         head: &Parts,
         vhost: Option<&str>,
         peer: Peer,
@@ -122,7 +122,7 @@ impl Sessions {
     /// # Errors
     /// Returns 401 if the user was deleted, has a new password, has lost the management tags, or has logged
     /// out, or if the token has expired.
-    pub(crate) fn revalidate(&self, admin: &dyn Admin, login: &Login) -> Result<Caller, ApiError> {
+    pub(crate) fn revalidate(&self, admin: &Operator, login: &Login) -> Result<Caller, ApiError> {
         if login.session.as_ref().is_some_and(|name| self.store.find(admin, name).is_none()) {
             return Err(ApiError::NoCredentials);
         }
@@ -141,7 +141,7 @@ impl Sessions {
     /// Returns 401 for a failed login, and for a request that does not come from the UI.
     pub(crate) async fn handle(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         action: SessionAction,
         head: &Parts,
         body: &Object,
@@ -201,7 +201,7 @@ impl Sessions {
     /// Returns 401 for a failed login.
     pub(crate) async fn start(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         credentials: &Credentials,
         peer: Peer,
         user: &mut String,
@@ -219,7 +219,7 @@ impl Sessions {
     /// Stores a session and returns its cookie.
     async fn save(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         token: &str,
         caller: &Caller,
         proof: Proof,
@@ -240,7 +240,7 @@ impl Sessions {
 
     async fn owner(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         token: &str,
         vhost: Option<&str>,
         peer: Peer,
@@ -276,7 +276,7 @@ impl Sessions {
     /// Repeats the login of an external user's session, unless this node has done so recently.
     async fn external_owner(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         token: &str,
         sealed: &str,
         vhost: Option<String>,
@@ -353,7 +353,7 @@ pub(crate) fn mark_encrypted(headers: &mut HeaderMap) {
 }
 
 /// Checks a request while Basic authentication is disabled.
-fn check_bearer(admin: &dyn Admin, headers: &HeaderMap) -> Result<(), ApiError> {
+fn check_bearer(admin: &Operator, headers: &HeaderMap) -> Result<(), ApiError> {
     match Credentials::read(headers) {
         // RabbitMQ does not prompt for a password that it would refuse. The UI needs the usual error.
         Err(ApiError::NoCredentials) if !is_from_ui(headers) => {
@@ -364,7 +364,7 @@ fn check_bearer(admin: &dyn Admin, headers: &HeaderMap) -> Result<(), ApiError> 
 }
 
 fn new_proof(
-    admin: &dyn Admin,
+    admin: &Operator,
     caller: &Caller,
     token: &str,
     credentials: &Credentials,
@@ -380,7 +380,7 @@ fn new_proof(
 }
 
 fn caller_with_password(
-    admin: &dyn Admin,
+    admin: &Operator,
     name: &str,
     password: &str,
     peer: Peer,
@@ -393,7 +393,7 @@ fn caller_with_password(
     Caller::known(admin, Principal::internal(&user.name).with_tags(user.tags), peer)
 }
 
-fn password_digest(admin: &dyn Admin, name: &str) -> Option<String> {
+fn password_digest(admin: &Operator, name: &str) -> Option<String> {
     admin.users().iter().find(|user| user.name == name).map(|user| digest(&user.password_hash))
 }
 

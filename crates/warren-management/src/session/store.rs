@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
-use warren_broker::admin::{Admin, ParameterRecord};
+use warren_broker::admin::{Operator, ParameterRecord};
 
 use crate::error::ApiError;
 
@@ -77,7 +77,7 @@ impl Session {
 }
 
 impl Store {
-    pub(super) fn find(&self, admin: &dyn Admin, name: &str) -> Option<Session> {
+    pub(super) fn find(&self, admin: &Operator, name: &str) -> Option<Session> {
         let local = self.local().get(name).cloned();
         let replicated = || Session::parse(&admin.global_parameter(name)?);
         local
@@ -85,7 +85,7 @@ impl Store {
             .filter(|session| session.expires_s.min(latest_end_s(admin, session.started_s)) > now_s())
     }
 
-    pub(super) async fn insert(&self, admin: &dyn Admin, name: &str, session: Session) {
+    pub(super) async fn insert(&self, admin: &Operator, name: &str, session: Session) {
         if admin.ready().is_ok() && admin.set_parameter(session.to_record(name)).await.is_ok() {
             // A stale local copy would outlive a logout on another node.
             self.local().remove(name);
@@ -100,7 +100,7 @@ impl Store {
         local.insert(name.to_owned(), session);
     }
 
-    pub(super) async fn remove(&self, admin: &dyn Admin, name: &str) -> Result<(), ApiError> {
+    pub(super) async fn remove(&self, admin: &Operator, name: &str) -> Result<(), ApiError> {
         // A session that was renewed during a partition is stored both locally and in the catalogue.
         self.local().remove(name);
         if let Some(session) = self.find(admin, name) {
@@ -119,7 +119,7 @@ impl Store {
     ///
     /// # Errors
     /// Returns 401 if the user has logged out.
-    pub(super) async fn check_not_logged_out(&self, admin: &dyn Admin, name: &str) -> Result<(), ApiError> {
+    pub(super) async fn check_not_logged_out(&self, admin: &Operator, name: &str) -> Result<(), ApiError> {
         if admin.global_parameter(&logout_marker(name)).is_none() {
             return Ok(());
         }
@@ -137,7 +137,7 @@ fn logout_marker(name: &str) -> String {
     format!("{name}.ended")
 }
 
-pub(super) async fn evict_from_catalogue(admin: &dyn Admin, user: &str) {
+pub(super) async fn evict_from_catalogue(admin: &Operator, user: &str) {
     let sessions = admin.parameters().into_iter().filter_map(|record| {
         let is_session = record.vhost.is_none() && record.name.starts_with(PARAMETER_PREFIX);
         let session = is_session.then(|| Session::parse(&record.value))??;
@@ -168,7 +168,7 @@ fn sessions_to_evict(
 }
 
 /// Returns when a session reaches the age that `management.login_session_timeout` allows.
-pub(super) fn latest_end_s(admin: &dyn Admin, started_s: u64) -> u64 {
+pub(super) fn latest_end_s(admin: &Operator, started_s: u64) -> u64 {
     admin.single_sign_on().session_max_age.map_or(u64::MAX, |age| started_s.saturating_add(age.as_secs()))
 }
 

@@ -9,7 +9,7 @@ use futures_util::future::join;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
-use warren_broker::admin::{Admin, CountsTimeout, StreamActivity};
+use warren_broker::admin::{CountsTimeout, Operator, StreamActivity};
 use warren_types::QueueHost;
 
 use super::census::Snapshot;
@@ -33,7 +33,7 @@ impl QueueCache {
     ///
     /// # Errors
     /// Returns 503 if the node is stopping.
-    pub(crate) async fn directory(&self, admin: &dyn Admin) -> Result<Arc<Directory>, ApiError> {
+    pub(crate) async fn directory(&self, admin: &Operator) -> Result<Arc<Directory>, ApiError> {
         let revision = admin.revision();
         let mut directory = Arc::clone(&self.directory).lock_owned().await;
         // The revision can decrease when the catalogue is replaced.
@@ -53,7 +53,7 @@ impl QueueCache {
     ///
     /// # Errors
     /// Returns 503 if the node is stopping.
-    pub(crate) async fn snapshot(&self, admin: &dyn Admin, age: Duration) -> Result<Arc<Snapshot>, ApiError> {
+    pub(crate) async fn snapshot(&self, admin: &Operator, age: Duration) -> Result<Arc<Snapshot>, ApiError> {
         let requested = Instant::now();
         let mut last = self.snapshot.lock().await;
         if let Some(last) = last.as_ref().filter(|last| last.taken_at + age >= requested) {
@@ -67,7 +67,7 @@ impl QueueCache {
     /// Takes a snapshot without caching it, and without delaying other callers.
     pub(crate) async fn take_snapshot(
         &self,
-        admin: &dyn Admin,
+        admin: &Operator,
         timeout: CountsTimeout,
     ) -> Result<Arc<Snapshot>, ApiError> {
         let taken_at = Instant::now();

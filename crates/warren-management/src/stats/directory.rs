@@ -177,7 +177,7 @@ impl Directory {
 
     /// Returns whether the queue has a dead-letter exchange, from its arguments or a policy. The result is
     /// cached for the whole chunk, because matching policies is slow.
-    pub(crate) fn has_dead_letter_exchange(&self, position: Position, reader: &dyn CatalogueReader) -> bool {
+    pub(crate) fn has_dead_letter_exchange(&self, position: Position, reader: &CatalogueReader) -> bool {
         let Some(chunk) = self.chunks.get(position.chunk as usize) else { return false };
         let revision = self.cursor.unwrap_or_default().settings_revision;
         let mut cached = chunk.dead_lettering.lock().unwrap_or_else(PoisonError::into_inner);
@@ -190,7 +190,7 @@ impl Directory {
 
     /// Summarizes the settings of a virtual host's queues. Only the chunks whose queues or settings have changed are
     /// evaluated again.
-    pub(super) fn settings(&self, vhost: &str, reader: &dyn CatalogueReader) -> Vec<Arc<SettingsSummary>> {
+    pub(super) fn settings(&self, vhost: &str, reader: &CatalogueReader) -> Vec<Arc<SettingsSummary>> {
         let revision = self.cursor.unwrap_or_default().settings_revision;
         let summarize = |chunk: &Arc<Chunk>| {
             let mut cached = chunk.settings.lock().unwrap_or_else(PoisonError::into_inner);

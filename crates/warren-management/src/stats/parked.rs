@@ -7,7 +7,7 @@ use warren_types::parking::Parked;
 use super::census::Snapshot;
 
 /// Lists the queues that have parked messages, deleted ones included, by virtual host and name.
-pub(crate) fn queues(snapshot: &Snapshot, reader: &dyn CatalogueReader) -> Vec<ParkedQueue> {
+pub(crate) fn queues(snapshot: &Snapshot, reader: &CatalogueReader) -> Vec<ParkedQueue> {
     let described = snapshot.parked.iter().filter_map(|(id, parked)| {
         let current = reader.spec_by_id(*id);
         let deleted = current.is_none();

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures_util::future::join;
-use warren_broker::admin::{Admin, CatalogueReader, Counts, CountsTimeout, QueueInfo};
+use warren_broker::admin::{CatalogueReader, Counts, CountsTimeout, Operator, QueueInfo};
 use warren_types::{QueueHost, QueueId};
 
 use super::directory::{Directory, Entry};
@@ -13,7 +13,7 @@ use super::stream_consumers::{count_by_stream, stream_activity};
 
 /// The hosts' responses, which have yet to be indexed.
 pub(crate) struct QueueResponses {
-    reader: Arc<dyn CatalogueReader>,
+    reader: Arc<CatalogueReader>,
     responses: Vec<(QueueHost, Vec<Counts>)>,
     stream_consumers: HashMap<QueueId, u32>,
 }
@@ -21,7 +21,7 @@ pub(crate) struct QueueResponses {
 impl QueueResponses {
     /// Requests the counts of the queues on `hosts`, and the stream protocol's consumers in `vhost`.
     pub(crate) async fn request(
-        admin: &dyn Admin,
+        admin: &Operator,
         directory: &Directory,
         hosts: &[QueueHost],
         vhost: Option<&str>,
@@ -44,7 +44,7 @@ impl QueueResponses {
 
 /// The counts of the queues on some hosts. Consumer counts include the stream protocol.
 pub(crate) struct QueueTable {
-    reader: Arc<dyn CatalogueReader>,
+    reader: Arc<CatalogueReader>,
     responded: BTreeSet<QueueHost>,
     counts: IdMap<Counts>,
     stream_consumers: HashMap<QueueId, u32>,

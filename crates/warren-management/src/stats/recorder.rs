@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use warren_broker::admin::{Admin, Counts, QueueCounters, Traffic};
+use warren_broker::admin::{Counts, Operator, QueueCounters, Traffic};
 use warren_types::QueueId;
 
 use super::samples::{ClusterSample, QueueSample, now_ms};
@@ -86,7 +86,7 @@ pub(super) async fn run(management: &Management, stop: &CancellationToken) {
 }
 
 impl Recorder {
-    async fn sample(&mut self, admin: &dyn Admin, stats: &Stats) {
+    async fn sample(&mut self, admin: &Operator, stats: &Stats) {
         let Ok(snapshot) = stats.queues.snapshot(admin, SNAPSHOT_MAX_AGE).await else { return };
         let (flow, process_stats) = (admin.flow().await, admin.process_stats().await);
         let at_ms = now_ms();

@@ -3,14 +3,14 @@
 
 use std::collections::HashMap;
 
-use warren_broker::admin::{Admin, QueueInfo, StreamActivity};
+use warren_broker::admin::{Operator, QueueInfo, StreamActivity};
 use warren_types::QueueId;
 
 use super::directory::Directory;
 
 /// Lists the stream protocol's clients on all nodes. Sends no request if `vhost`, or the cluster, has no streams.
 pub(crate) async fn stream_activity(
-    admin: &dyn Admin,
+    admin: &Operator,
     directory: &Directory,
     vhost: Option<&str>,
 ) -> StreamActivity {
@@ -18,7 +18,7 @@ pub(crate) async fn stream_activity(
 }
 
 /// Adds the consumers in `activity` to the counts of their streams. Unknown counts stay unknown.
-pub(crate) fn add_stream_consumers(admin: &dyn Admin, queues: &mut [QueueInfo], activity: &StreamActivity) {
+pub(crate) fn add_stream_consumers(admin: &Operator, queues: &mut [QueueInfo], activity: &StreamActivity) {
     let counts = count_by_stream(admin, activity);
     if counts.is_empty() {
         return;
@@ -30,7 +30,7 @@ pub(crate) fn add_stream_consumers(admin: &dyn Admin, queues: &mut [QueueInfo], 
     }
 }
 
-pub(crate) fn count_by_stream(admin: &dyn Admin, activity: &StreamActivity) -> HashMap<QueueId, u32> {
+pub(crate) fn count_by_stream(admin: &Operator, activity: &StreamActivity) -> HashMap<QueueId, u32> {
     let mut counts = HashMap::new();
     for consumer in &activity.consumers {
         if let Some(spec) =

@@ -4,7 +4,7 @@
 use axum::http::Method;
 use axum::http::request::Parts;
 use warren_api::timeline::{Change, ChangeKind, Origin, Readers};
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 
 use super::policies::Policies;
 use super::shortened;
@@ -41,7 +41,7 @@ pub(crate) struct PendingChange<'a> {
 impl<'a> PendingChange<'a> {
     /// Must be called before the handler. Returns `None` for a request that does not belong in the timeline.
     pub(crate) fn begin(
-        admin: &dyn Admin,
+        admin: &Operator,
         route: &'static Route,
         params: &'a Params,
         head: &'a Parts,
@@ -58,7 +58,7 @@ impl<'a> PendingChange<'a> {
     }
 
     /// Records the change with its audit details. A failed request counts if it has any.
-    pub(crate) fn record(mut self, admin: &dyn Admin, details: &[String], is_done: bool) {
+    pub(crate) fn record(mut self, admin: &Operator, details: &[String], is_done: bool) {
         let (route, text) = (self.route, summarize(details));
         if let Some(policies) = self.policies.take() {
             policies.record_changes(admin, Some(&self.origin), if is_policy(route) { &text } else { "" });

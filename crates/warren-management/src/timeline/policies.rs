@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use warren_api::timeline::{Change, ChangeKind, Origin, Readers};
-use warren_broker::admin::{Admin, PolicyInfo};
+use warren_broker::admin::{Operator, PolicyInfo};
 
 use super::{TEXT_MAX_BYTES, shortened};
 use crate::field_table;
@@ -17,7 +17,7 @@ pub(crate) struct Policies {
 
 impl Policies {
     /// Reads the policies and operator policies, or only those with this virtual host and name.
-    pub(crate) fn read(admin: &dyn Admin, vhost: Option<&str>, name: Option<&str>) -> Self {
+    pub(crate) fn read(admin: &Operator, vhost: Option<&str>, name: Option<&str>) -> Self {
         let all = [false, true].into_iter().flat_map(|operator| admin.policies(vhost, operator));
         let selected = all.filter(|policy| name.is_none_or(|name| policy.name == name));
         Self {
@@ -28,7 +28,7 @@ impl Policies {
     }
 
     /// Records each policy that differs now.
-    pub(crate) fn record_changes(mut self, admin: &dyn Admin, origin: Option<&Origin>, details: &str) {
+    pub(crate) fn record_changes(mut self, admin: &Operator, origin: Option<&Origin>, details: &str) {
         let record = |policy: &PolicyInfo, verb: &str, text: String, versions: [Option<&PolicyInfo>; 2]| {
             let noun = if policy.operator { "Operator policy" } else { "Policy" };
             let for_queues = versions.into_iter().flatten().filter(|one| one.apply_to != "exchanges");

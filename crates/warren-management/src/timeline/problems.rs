@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 
 use crate::stats::{Problems, Stats};
 
@@ -18,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 const RECORDER_PAUSE_MIN: Duration = Duration::from_secs(5);
 
 /// Runs until the future is dropped.
-pub(crate) async fn watch(admin: Arc<dyn Admin>, stats: &Stats) {
+pub(crate) async fn watch(admin: Arc<Operator>, stats: &Stats) {
     let started = Instant::now();
     while admin.ready().is_err() && started.elapsed() < STARTUP_TIMEOUT {
         sleep(PAUSE_MIN).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_broker::{BrokerConfig, Topology};
 
 use super::api::{self, ApiError};
@@ -50,7 +50,7 @@ impl Discovery {
 
     /// Keeps the node's seeds and its list of missing members up to date. While the cluster is healthy, the
     /// API is polled only once.
-    pub(crate) async fn run(self, admin: Arc<dyn Admin>, topology: Topology) {
+    pub(crate) async fn run(self, admin: Arc<Operator>, topology: Topology) {
         let (started, mut has_polled, mut last_error) = (Instant::now(), false, String::new());
         loop {
             let nodes = admin.nodes();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 
 use self::api::ApiError;
 pub(crate) use self::discovery::Discovery;
@@ -75,7 +75,7 @@ pub(crate) async fn is_removed_by_scale_down(name: &str) -> bool {
 
 /// Resolves when all pods are being stopped. A leaving node must then stop too, because no node is left to
 /// take over its replicas. It finishes leaving after the next start.
-pub(crate) async fn until_paused(name: &str, admin: Arc<dyn Admin>) {
+pub(crate) async fn until_paused(name: &str, admin: Arc<Operator>) {
     loop {
         sleep(RETRY_INTERVAL).await;
         if admin.nodes().iter().all(|node| node.running || node.duty == "leaving") {

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_broker::admin::{Admin, ParameterRecord};
+use warren_broker::admin::{Operator, ParameterRecord};
 use warren_broker::interfaces::links::{LinkAdmin as _, Owner};
 use warren_links::LinkOperations;
 
@@ -51,12 +51,12 @@ pub(crate) enum Promise {
 }
 
 /// Defines the shovel of [`Path::Shovel`].
-pub(crate) async fn define_shovel(admin: Arc<dyn Admin>) {
+pub(crate) async fn define_shovel(admin: Arc<Operator>) {
     let value = r#"{"src-uri":"amqp://","src-queue":"shovelled","dest-uri":"amqp://","dest-queue":"Shovel"}"#;
     let (vhost, component, name) = (Some("/".to_owned()), "shovel".to_owned(), "plain".to_owned());
     let definition = ParameterRecord { vhost, component, name, value: value.to_owned() };
     // If this fails, the flow is reported as stuck.
-    if LinkOperations.bind_owner(&*admin, &Owner::Operator, &definition).await.is_ok() {
+    if LinkOperations.bind_owner(&admin, &Owner::Operator, &definition).await.is_ok() {
         drop(admin.set_parameter(definition).await);
     }
 }

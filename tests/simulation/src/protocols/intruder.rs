@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use warren_broker::admin::{Admin, AdminError, Password, PermissionInfo};
+use warren_broker::admin::{AdminError, Operator, Password, PermissionInfo};
 
 use super::ledger::Payload;
 use super::mqtt::{Client, Connect, PUBREL, Packet, Publish, Will};
@@ -14,7 +14,7 @@ use crate::rng::Rng;
 
 const USER: &str = "intruder";
 
-pub(crate) async fn create_user(admin: Arc<dyn Admin>) -> Result<(), AdminError> {
+pub(crate) async fn create_user(admin: Arc<Operator>) -> Result<(), AdminError> {
     admin.put_user(USER, Password::Plain(USER.to_owned()), Vec::new()).await?;
     let own = format!("^mqtt-subscription-{USER}");
     let (user, vhost) = (USER.to_owned(), "/".to_owned());

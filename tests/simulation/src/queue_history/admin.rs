@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
-use warren_broker::admin::{Admin, AdminError};
+use warren_broker::admin::{AdminError, Operator};
 
 use crate::trace::Trace;
 
@@ -16,7 +16,7 @@ use crate::trace::Trace;
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A request for any node. Dropping it fails it.
-type Request = Box<dyn FnOnce(Arc<dyn Admin>) -> BoxFuture<'static, ()> + Send>;
+type Request = Box<dyn FnOnce(Arc<Operator>) -> BoxFuture<'static, ()> + Send>;
 
 /// The requests that the world has yet to pass to a node. Clones share them.
 #[derive(Clone)]
@@ -48,7 +48,7 @@ impl AdminClient {
     pub(super) async fn retry<T, F>(
         &self,
         what: &str,
-        request: impl FnOnce(Arc<dyn Admin>) -> F + Clone + Send + 'static,
+        request: impl FnOnce(Arc<Operator>) -> F + Clone + Send + 'static,
     ) -> (T, u64)
     where
         T: Send + 'static,
@@ -70,7 +70,7 @@ impl AdminClient {
     /// Runs a request on one node. It is never abandoned, because it could then take effect in a later step.
     async fn send<T, F>(
         &self,
-        request: impl FnOnce(Arc<dyn Admin>) -> F + Send + 'static,
+        request: impl FnOnce(Arc<Operator>) -> F + Send + 'static,
     ) -> Result<T, AdminError>
     where
         T: Send + 'static,

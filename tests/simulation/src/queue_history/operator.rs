@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 use warren_broker::admin::{
-    Admin, AdminError, BindingInfo, Browse, BrowsedMessage, HistoryEntry, HistoryFilter, HistoryQuery, Purge,
+    self, AdminError, BindingInfo, Browse, BrowsedMessage, HistoryEntry, HistoryFilter, HistoryQuery, Purge,
     ReplayProgress, ReplayRequest,
 };
 use warren_types::history::{Reasons, RemovalReason};
@@ -77,7 +77,7 @@ impl Operator {
 
     async fn purge(&self) {
         self.workload.ledger().has_purged = true;
-        let purge = |admin: Arc<dyn Admin>| async move {
+        let purge = |admin: Arc<admin::Operator>| async move {
             let mut purge = Purge::default();
             admin.purge_queue("/", QUEUE, &mut purge).await.map(|()| purge.messages)
         };
@@ -92,7 +92,7 @@ impl Operator {
         let mut next = Some(0);
         while let Some(from) = next {
             let filter = filter.clone();
-            let erase = move |admin: Arc<dyn Admin>| async move {
+            let erase = move |admin: Arc<admin::Operator>| async move {
                 admin.erase_history(None, "/", QUEUE, filter, from, false).await
             };
             next = self.request("erase", erase).await.next;
@@ -128,8 +128,9 @@ impl Operator {
         loop {
             let name = (to != QUEUE).then(|| to.to_owned());
             let request = ReplayRequest { filter: filter.clone(), to: name, from, dry_run: false };
-            let replay =
-                |admin: Arc<dyn Admin>| async move { admin.replay_history(None, "/", QUEUE, request).await };
+            let replay = |admin: Arc<admin::Operator>| async move {
+                admin.replay_history(None, "/", QUEUE, request).await
+            };
             let progress = self.request("replay", replay).await;
             self.count_progress(if to == QUEUE { "HistoryReplayed" } else { "HistoryCopied" }, progress);
             self.workload.ledger().count("HistoryLost", progress.lost);
@@ -144,7 +145,7 @@ impl Operator {
         let id = self.id(QUEUE);
         self.workload.ledger().begin_deletion(id);
         self.request("delete", move |admin| async move {
-            match find(&*admin, QUEUE) {
+            match find(&admin, QUEUE) {
                 Ok(current) if current == id => admin.delete_queue("/", QUEUE, false, false).await,
                 // An earlier attempt has deleted it.
                 Ok(_) | Err(_) => Ok(()),
@@ -158,9 +159,9 @@ impl Operator {
             _ => sleep(Duration::from_millis(self.rng.of([0, 0, 200]))).await,
         }
         loop {
-            let undelete = move |admin: Arc<dyn Admin>| async move {
+            let undelete = move |admin: Arc<admin::Operator>| async move {
                 let undeleted = admin.undelete_queue(None, "/", QUEUE, Some(id), None).await?;
-                Ok((undeleted.messages, find(&*admin, QUEUE)?))
+                Ok((undeleted.messages, find(&admin, QUEUE)?))
             };
             let (progress, restored) = self.request("undelete", undelete).await;
             self.count_progress("HistoryRestored", progress);
@@ -221,7 +222,8 @@ impl Operator {
         let (mut entries, mut next, count) = (Vec::new(), Some(0), self.rng.of([25, 1000, 1000]));
         while let Some(from) = next {
             let query = HistoryQuery { filter: HistoryFilter::default(), from, count, body_max: u64::MAX };
-            let list = |admin: Arc<dyn Admin>| async move { admin.list_history("/", QUEUE, query).await };
+            let list =
+                |admin: Arc<admin::Operator>| async move { admin.list_history("/", QUEUE, query).await };
             let page = self.request("list", list).await;
             entries.extend(page.entries);
             next = page.next;
@@ -252,9 +254,9 @@ impl Operator {
     }
 
     async fn declare(&mut self, name: &'static str, arguments: FieldTable) {
-        let declare = move |admin: Arc<dyn Admin>| async move {
+        let declare = move |admin: Arc<admin::Operator>| async move {
             admin.declare_queue("/", name, true, false, arguments).await?;
-            find(&*admin, name)
+            find(&admin, name)
         };
         let id = self.request("declare", declare).await;
         self.ids.insert(name, id);
@@ -268,14 +270,14 @@ impl Operator {
     async fn request<T, F>(
         &self,
         what: &str,
-        request: impl FnOnce(Arc<dyn Admin>) -> F + Clone + Send + 'static,
+        request: impl FnOnce(Arc<admin::Operator>) -> F + Clone + Send + 'static,
     ) -> T
     where
         T: Send + 'static,
         F: Future<Output = Result<T, AdminError>> + Send + 'static,
     {
         let (workload, is_change) = (self.workload.clone(), !matches!(what, "list" | "browse"));
-        let synced = move |admin: Arc<dyn Admin>| async move {
+        let synced = move |admin: Arc<admin::Operator>| async move {
             // After a change of its own, the node knows every queue that has had the name.
             admin.create_vhost("history", None).await?;
             workload.ledger().changes += usize::from(is_change);
@@ -300,7 +302,7 @@ impl Operator {
     }
 }
 
-fn find(admin: &dyn Admin, name: &str) -> Result<QueueId, AdminError> {
+fn find(admin: &admin::Operator, name: &str) -> Result<QueueId, AdminError> {
     let specs = admin.queue_specs(Some("/"));
     specs.iter().find(|spec| *spec.name == *name).map(|spec| spec.id).ok_or(AdminError::NotFound)
 }

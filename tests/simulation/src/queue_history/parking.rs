@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tokio::time::{Duration, Instant, sleep, sleep_until};
-use warren_broker::admin::{Admin, HistoryFilter, ReplayRequest};
+use warren_broker::admin::{HistoryFilter, Operator, ReplayRequest};
 use warren_message::{PropertiesBuilder, with_header};
 use warren_types::parking::{ParkCause, ParkCauses};
 use warren_types::{AMQPValue, FieldTable, Message, UnixMillis};
@@ -98,7 +98,7 @@ impl HistoryWorkload {
     }
 
     async fn declare_for_parking(&self, name: &'static str, arguments: FieldTable) {
-        let declare = move |admin: Arc<dyn Admin>| async move {
+        let declare = move |admin: Arc<Operator>| async move {
             admin.declare_queue("/", name, true, false, arguments).await
         };
         self.admin.retry("declare a queue", declare).await;
@@ -109,7 +109,7 @@ impl HistoryWorkload {
         let keys = AMQPValue::FieldArray(vec![AMQPValue::LongString("hidden".into())].into());
         let properties = with_header(&PropertiesBuilder::default().build(), "BCC", Some(&keys));
         let messages = vec![Message { body: job.to_string().into(), properties, ..Message::default() }];
-        let park = |admin: Arc<dyn Admin>| async move {
+        let park = |admin: Arc<Operator>| async move {
             admin.park("/", JOBS, messages, ParkCause::ShovelReturned).await
         };
         self.admin.retry("park a job", park).await;
@@ -125,7 +125,7 @@ impl HistoryWorkload {
         let filter = HistoryFilter { parked, until, ..HistoryFilter::default() };
         let request = ReplayRequest { filter, to: None, from: None, dry_run: false };
         let replay =
-            |admin: Arc<dyn Admin>| async move { admin.replay_history(None, "/", JOBS, request).await };
+            |admin: Arc<Operator>| async move { admin.replay_history(None, "/", JOBS, request).await };
         let (progress, _) = self.admin.retry("return the parked jobs", replay).await;
         self.jobs().returned += progress.replayed;
     }

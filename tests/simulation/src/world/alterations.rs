@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use warren_broker::admin::{Admin, AdminError, Alteration};
+use warren_broker::admin::{AdminError, Alteration, Operator};
 use warren_types::queue_arguments::QueueKind;
 
 use super::World;
@@ -79,14 +79,14 @@ impl World {
         let Some(machine) = self.random_member() else { return };
         trace.record(format_args!("altering {name} through node {}: {:?}", machine.host, alteration.set));
         machine.with_admin(|admin| async move {
-            let result = alter(&*admin, &name, &alteration).await;
+            let result = alter(&admin, &name, &alteration).await;
             trace.record(format_args!("altered {name}: {result:?}"));
             *outcome.lock() = Some(result);
         });
     }
 }
 
-async fn alter(admin: &dyn Admin, queue: &str, alteration: &Alteration) -> Result<bool, AdminError> {
+async fn alter(admin: &Operator, queue: &str, alteration: &Alteration) -> Result<bool, AdminError> {
     let command = admin.plan_alteration("/", queue, alteration).await?;
     let is_conversion = QueueKind::of(&command.from) != QueueKind::of(&command.to);
     admin.alter_queue(command).await.map(|()| is_conversion)

@@ -1,13 +1,11 @@
 //! Lists and closes the cluster's client connections, and publishes and gets messages for operators.
 
-use async_trait::async_trait;
 use bytes::Bytes;
 pub use warren_api::calls::{
     ChannelInfo, ConnectionInfo, ConsumerInfo, Flow, HeldDeliveries, SocketStats, Traffic,
 };
-use warren_types::{FieldTable, QueueId};
+use warren_types::FieldTable;
 
-use super::AdminError;
 use crate::access::Principal;
 
 /// What to do with a message after an operator has fetched it.
@@ -55,36 +53,4 @@ pub struct PublishInfo {
     pub properties: FieldTable,
     /// The body.
     pub payload: Bytes,
-}
-
-/// The operator interface for clients.
-#[async_trait]
-pub trait Clients: Send + Sync {
-    /// Lists the connections of all nodes that respond, grouped by node and ordered by connection ID. If
-    /// `detailed` is true, their channels and consumers are included.
-    async fn all_connections(&self, detailed: bool) -> Vec<ConnectionInfo>;
-    /// Lists the connections that have consumed from one of `queues`, with their channels and consumers. Nodes of
-    /// earlier releases add their other connections.
-    async fn consuming_connections(&self, queues: &[QueueId]) -> Vec<ConnectionInfo>;
-    /// Lists this node's connections like [`Self::all_connections`].
-    async fn local_connections(&self, detailed: bool) -> Vec<ConnectionInfo>;
-    /// The traffic counters of this node's clients.
-    fn local_traffic(&self) -> Flow;
-    /// Returns the client traffic counters, summed over all nodes that respond.
-    async fn flow(&self) -> Flow;
-    /// Closes the named connection, on any node, with reply code 320 and the given reason. Returns false if
-    /// the connection does not exist.
-    async fn close_connection(&self, name: &str, reason: &str) -> bool;
-    /// Fetches up to `count` messages from a queue, one at a time. The caller must already have checked the
-    /// user's permissions.
-    async fn get_messages(
-        &self,
-        user: &str,
-        vhost: &str,
-        queue: &str,
-        count: u32,
-        after: AfterGet,
-    ) -> Result<Vec<FetchedMessageInfo>, AdminError>;
-    /// Publishes a message and waits until it is stored. Returns false if it was not routed to any queue.
-    async fn publish(&self, publish: PublishInfo) -> Result<bool, AdminError>;
 }

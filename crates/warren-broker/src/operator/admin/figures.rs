@@ -1,6 +1,5 @@
 //! This node's aggregate metrics, whose cost is independent of the number of queues.
 
-use async_trait::async_trait;
 use warren_types::{QueueHost, ShardId};
 
 pub use crate::connections::delivery_counts::ConsumerMetrics;
@@ -45,20 +44,4 @@ pub struct NodeMetrics {
     pub usage: Usage,
     /// The part of `totals` that belongs to transient queues.
     pub transient: Totals,
-}
-
-/// The operator interface for metrics.
-#[async_trait]
-pub trait Metrics: Send + Sync {
-    /// This node's metrics.
-    async fn figures(&self) -> NodeMetrics;
-    /// The publish counts of each exchange across all nodes that respond, sorted by virtual host and name. Exchanges
-    /// without publishes are omitted.
-    async fn exchange_flows(&self) -> Vec<ExchangeFlow>;
-    /// The traffic of each virtual host that has had clients, with one item for each node that responds.
-    async fn vhost_flows(&self) -> Vec<VhostFlow>;
-    /// The virtual hosts that limit their publishers, sorted by name.
-    fn quotas(&self) -> Vec<QuotaStatus>;
-    /// The publish counts of each exchange on this node.
-    fn local_exchange_traffic(&self) -> Vec<ExchangeFlow>;
 }

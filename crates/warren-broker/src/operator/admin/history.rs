@@ -4,18 +4,14 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 pub use warren_proto::catalogue::{DeletedQueue, Deletion};
 use warren_proto::operate::history::ReplayPin;
 pub use warren_proto::operate::history::{
     EntryCounts, HistoryEntry, HistoryErased, HistoryFilter, HistoryListing, HistorySummary, RemovalCount,
 };
-use warren_types::history::HistoryLimits;
-use warren_types::parking::ParkCause;
-use warren_types::{Message, Position, QueueId, UnixMillis};
+use warren_types::{Position, QueueId, UnixMillis};
 
-use super::{AdminError, BindingInfo};
-use crate::access::Principal;
+use super::BindingInfo;
 
 /// A request for a page of entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -172,72 +168,4 @@ pub struct Undeleted {
     pub lost_bindings: Vec<BindingInfo>,
     /// The return of the messages.
     pub messages: ReplayProgress,
-}
-
-/// The operator interface for queue history. The caller must have checked the user's read permission on the queue.
-///
-/// A name stands for the queue that has it now and for the deleted ones that had it. Every method fails with
-/// [`AdminError::NotFound`] if there is none. A queue without a history has only its parked messages.
-#[async_trait]
-pub trait History: Send + Sync {
-    /// Returns the limits of the newest queue with this name, or `None` if it keeps no history.
-    fn history_limits(&self, vhost: &str, queue: &str) -> Result<Option<HistoryLimits>, AdminError>;
-    /// Lists entries in the order of their removal. A page may be empty although `next` is set.
-    async fn list_history(
-        &self,
-        vhost: &str,
-        queue: &str,
-        query: HistoryQuery,
-    ) -> Result<HistoryListing, AdminError>;
-    /// Returns the history's size, and counts its entries by time and reason.
-    async fn summarize_history(
-        &self,
-        vhost: &str,
-        queue: &str,
-        intervals: Intervals,
-    ) -> Result<HistorySummary, AdminError>;
-    /// Permanently removes entries from number `from`, or only counts them. The user needs configure permission on the
-    /// queue; `None` is a local operator. The caller repeats the request with `next`.
-    async fn erase_history(
-        &self,
-        user: Option<&Principal>,
-        vhost: &str,
-        queue: &str,
-        filter: HistoryFilter,
-        from: u64,
-        dry_run: bool,
-    ) -> Result<HistoryErased, AdminError>;
-    /// Replays entries. The user needs write permission on the default exchange. Only an impersonator or an
-    /// administrator may replay another user's `user_id` to another queue.
-    ///
-    /// A message is no longer parked once a durable destination has stored it, if that has the same name or the filter selects
-    /// only parked messages.
-    async fn replay_history(
-        &self,
-        user: Option<&Principal>,
-        vhost: &str,
-        queue: &str,
-        request: ReplayRequest,
-    ) -> Result<ReplayProgress, AdminError>;
-    /// Parks messages in a durable queue's history, and waits until that is committed. It checks no permission, so only the
-    /// broker's own components may call it. A repeated call parks the messages again.
-    async fn park(
-        &self,
-        vhost: &str,
-        queue: &str,
-        messages: Vec<Message>,
-        cause: ParkCause,
-    ) -> Result<(), AdminError>;
-    /// Returns the deleted queues that can be restored, most recent deletion first.
-    fn deleted_queues(&self, vhost: Option<&str>) -> Vec<Restorable>;
-    /// Restores the deleted queue with this `id`, or the last one with this name. The user needs the permissions to
-    /// declare it, to bind it and to replay to it.
-    async fn undelete_queue(
-        &self,
-        user: Option<&Principal>,
-        vhost: &str,
-        queue: &str,
-        id: Option<QueueId>,
-        from: Option<ReplayCursor>,
-    ) -> Result<Undeleted, AdminError>;
 }

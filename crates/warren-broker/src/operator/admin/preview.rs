@@ -1,6 +1,5 @@
 //! Shows what a change would do to queues, and explains a queue's settings.
 
-use async_trait::async_trait;
 pub use warren_catalogue::preview::{
     Action, ChangedQueues, Loss, PolicyChange, Preview, Risk, SettingChange, UnappliedPolicy,
 };
@@ -9,7 +8,7 @@ pub use warren_proto::catalogue::Command;
 use warren_proto::catalogue::DeclareQueue;
 use warren_types::{FieldTable, NodeId};
 
-use super::{AdminError, BindingInfo, CountsTimeout, ExchangeInfo, PolicyInfo};
+use super::{AdminError, BindingInfo, ExchangeInfo};
 
 /// What a list of commands would do to queues and their data.
 #[derive(Clone, Debug, Default)]
@@ -20,27 +19,7 @@ pub struct Effects {
     pub losses: Vec<Loss>,
 }
 
-/// The operator interface for previews. No method changes anything.
-#[async_trait]
-pub trait Previews: Send + Sync {
-    /// Builds the command that sets these policies, for [`Self::preview`]. Of two with one name, the later wins.
-    ///
-    /// # Errors
-    /// Returns a 406 error if a policy's `apply_to` is invalid.
-    fn policy_command(&self, policies: Vec<PolicyInfo>) -> Result<Command, AdminError>;
-    /// Tries commands on a copy of this node's catalogue, and asks the leaders for the counts of the queues that may
-    /// lose data. A leader that does not respond in time leaves its counts unknown.
-    ///
-    /// The node completes each command as it would before proposing it, for example with a new queue's default type.
-    ///
-    /// # Errors
-    /// Returns the error of the first command that would be refused.
-    async fn preview(&self, commands: Vec<Command>, timeout: CountsTimeout) -> Result<Effects, AdminError>;
-    /// Explains a queue's settings. Returns `None` if the queue does not exist.
-    fn explain_queue(&self, vhost: &str, name: &str) -> Option<Explanation>;
-}
-
-/// Builds the command that declares a queue, for [`Previews::preview`].
+/// Builds the command that declares a queue, for [`Operator::preview`](super::Operator::preview).
 #[must_use]
 pub fn queue_command(
     vhost: &str,
@@ -63,7 +42,7 @@ pub fn queue_command(
     })
 }
 
-/// Builds the command that declares an exchange, for [`Previews::preview`].
+/// Builds the command that declares an exchange, for [`Operator::preview`](super::Operator::preview).
 ///
 /// # Errors
 /// Returns an error if the type is unknown.
@@ -71,7 +50,7 @@ pub fn exchange_command(exchange: ExchangeInfo) -> Result<Command, AdminError> {
     Ok(Command::DeclareExchange { vhost: exchange.vhost.clone(), exchange: exchange.into_record()? })
 }
 
-/// Builds the command that adds a binding, for [`Previews::preview`].
+/// Builds the command that adds a binding, for [`Operator::preview`](super::Operator::preview).
 ///
 /// # Errors
 /// Returns an error if either end is the default exchange.

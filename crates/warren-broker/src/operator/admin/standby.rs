@@ -2,13 +2,9 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bytes::Bytes;
 use warren_types::{ShardId, UnixMillis};
 
 pub use warren_proto::standby::{Role, Stage};
-
-use super::AdminError;
 
 /// A cluster's role and the state of its replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -82,38 +78,4 @@ pub struct Verification {
     pub definitions_differ: bool,
     /// The shards whose contents differ.
     pub differing_shards: Vec<ShardId>,
-}
-
-/// The operator interface for replication between clusters. Any node accepts every call. A refusal is an
-/// [`AdminError::Refused`] that names the cause, and changes nothing.
-///
-/// Pairing takes three calls, which pass opaque tokens: [`offer`](Self::standby_offer) on the future standby,
-/// [`accept`](Self::standby_accept) on the primary, and [`follow`](Self::standby_follow) on the future standby.
-#[async_trait]
-pub trait Standby: Send + Sync {
-    /// Returns the role and the epoch from this node's catalogue, without any request.
-    fn standby_role(&self) -> (Role, u64);
-    /// Returns the status. It takes at most a second, and lacks the progress if the nodes that know it do not respond.
-    async fn standby_status(&self) -> StandbyStatus;
-    /// Checks that this cluster is empty, or with `rejoin` that it is a former primary, and returns its offer.
-    async fn standby_offer(&self, options: PairingOptions, rejoin: bool) -> Result<Bytes, AdminError>;
-    /// Pairs this primary with the cluster that made the offer, and returns the acceptance.
-    async fn standby_accept(&self, offer: Bytes, options: PairingOptions) -> Result<Bytes, AdminError>;
-    /// Stops a former primary from serving, given the acceptance of its successor. Its data stays, so that the
-    /// unshipped messages can be saved.
-    async fn standby_fence(&self, acceptance: Bytes) -> Result<(), AdminError>;
-    /// Makes this cluster the standby of the primary that sent the acceptance, and discards its own data. Returns at
-    /// once; the copy is complete when the status has a `last_cut`.
-    async fn standby_follow(&self, acceptance: Bytes) -> Result<(), AdminError>;
-    /// Promotes this standby, or resumes an interrupted promotion. Returns when this cluster is the primary. The
-    /// promotion continues if the future is dropped.
-    async fn standby_promote(&self, promotion: Promotion) -> Result<(), AdminError>;
-    /// Aborts a planned promotion. On the primary it needs `force`, because the standby may have completed it.
-    async fn standby_abort(&self, force: bool) -> Result<(), AdminError>;
-    /// Makes a held cluster a primary. On a primary it does nothing, so that it can be repeated.
-    async fn standby_release(&self) -> Result<(), AdminError>;
-    /// Compares this standby with its primary. It reads every stored message on both sides.
-    async fn standby_verify(&self) -> Result<Verification, AdminError>;
-    /// Makes this primary forget its standby, so that it no longer retains its log or blocks publishers for it.
-    async fn standby_remove(&self) -> Result<(), AdminError>;
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::Map;
 use tokio::time::Instant;
-use warren_broker::admin::{Admin, AdminError};
+use warren_broker::admin::{AdminError, Operator};
 use warren_broker::{BacklogQueue, LinkedQueue};
 
 use self::count::OldCount;
@@ -235,7 +235,7 @@ fn next_interval(last: Duration, is_busy: bool, queue: &LinkedQueue) -> Duration
 }
 
 struct Follower<'a> {
-    admin: &'a dyn Admin,
+    admin: &'a Operator,
     status: &'a Status,
     local: BacklogQueue,
     definition: LinkedQueue,

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 use warren_api::migrate::{COPY_REFERENCE, References, Tracking};
-use warren_broker::admin::{Admin, AdminError, ParameterRecord};
+use warren_broker::admin::{AdminError, Operator, ParameterRecord};
 
 pub(crate) use self::source::StreamLocation;
 pub(crate) use self::survey::stream_losses;
@@ -35,7 +35,7 @@ const NAMES_PER_RECORD: usize = 250;
 ///
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if the write fails.
-pub(crate) async fn set_stream_options(admin: &dyn Admin, streams: StreamOptions) -> Result<(), AdminError> {
+pub(crate) async fn set_stream_options(admin: &Operator, streams: StreamOptions) -> Result<(), AdminError> {
     let migration = Migration::current(&admin.parameters()).ok_or(AdminError::NotFound)?;
     admin.set_parameter(Migration { streams, ..migration }.record()).await.map(drop)
 }
@@ -45,7 +45,7 @@ pub(crate) async fn set_stream_options(admin: &dyn Admin, streams: StreamOptions
 /// # Errors
 /// Returns [`AdminError::NotFound`] if no migration is in progress, or another [`AdminError`] if a write fails.
 pub(crate) async fn link_stream(
-    admin: &dyn Admin,
+    admin: &Operator,
     vhost: &str,
     stream: &str,
     tracking: &Tracking,
@@ -65,7 +65,7 @@ pub(crate) async fn link_stream(
 }
 
 /// Removes the links of all streams.
-pub(super) async fn clear(admin: &dyn Admin) -> Result<(), AdminError> {
+pub(super) async fn clear(admin: &Operator) -> Result<(), AdminError> {
     for record in admin.parameters().into_iter().filter(is_record) {
         admin.clear_parameter(None, "", &record.name).await?;
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_broker::admin::{Admin, NodeInfo};
+use warren_broker::admin::{NodeInfo, Operator};
 use warren_types::NodeId;
 
 /// Maps node IDs to names, for lists that refer to many nodes.
@@ -10,7 +10,7 @@ use warren_types::NodeId;
 pub(crate) struct NodeNames(BTreeMap<NodeId, String>);
 
 impl NodeNames {
-    pub(crate) fn of(admin: &dyn Admin) -> Self {
+    pub(crate) fn of(admin: &Operator) -> Self {
         Self(admin.nodes().into_iter().map(|node| (node.id, node.name)).collect())
     }
 

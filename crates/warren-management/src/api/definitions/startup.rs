@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 use warren_broker::interfaces::links::LinkAdmin;
 use warren_types::fnv;
 
@@ -35,7 +35,7 @@ pub fn validate_definitions(links: &dyn LinkAdmin, document: &[u8]) -> Result<()
 /// # Errors
 /// Returns the index of the document that failed, and the reason. Earlier documents stay imported.
 pub fn load_definitions<'a>(
-    admin: &'a dyn Admin,
+    admin: &'a Operator,
     links: &'a dyn LinkAdmin,
     documents: &'a [&'a [u8]],
     skip_if_unchanged: bool,
@@ -59,7 +59,7 @@ pub fn load_definitions<'a>(
 /// # Errors
 /// Returns the same errors as a POST to `/api/definitions`.
 pub(crate) async fn import_if_changed(
-    admin: &dyn Admin,
+    admin: &Operator,
     links: &dyn LinkAdmin,
     document: &[u8],
 ) -> Result<bool, ApiError> {
@@ -72,7 +72,7 @@ pub(crate) async fn import_if_changed(
 }
 
 async fn import(
-    admin: &dyn Admin,
+    admin: &Operator,
     links: &dyn LinkAdmin,
     document: &[u8],
     query: &[(String, String)],
@@ -104,12 +104,12 @@ fn hash_record(name: &str, content: &[u8]) -> warren_broker::admin::ParameterRec
     parameters::record(None, "", name, &format!("{:016x}", fnv::hash64(content.iter().copied())).into())
 }
 
-fn was_imported(admin: &dyn Admin, name: &str, content: &[u8]) -> bool {
+fn was_imported(admin: &Operator, name: &str, content: &[u8]) -> bool {
     let hash = hash_record(name, content).value;
     admin.parameters().iter().any(|known| known.vhost.is_none() && known.name == name && known.value == hash)
 }
 
-async fn record_import(admin: &dyn Admin, name: &str, content: &[u8]) -> Result<(), ApiError> {
+async fn record_import(admin: &Operator, name: &str, content: &[u8]) -> Result<(), ApiError> {
     admin.set_parameter(hash_record(name, content)).await?;
     Ok(())
 }

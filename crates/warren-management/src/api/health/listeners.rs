@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use warren_api::{ExpiringCertificate, HealthCheck};
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 
 use super::passed;
 use crate::api::ApiRequest;
@@ -76,7 +76,7 @@ impl ApiRequest<'_> {
 
 /// Describes the listener if one of its certificates expires before `until`.
 fn expiring_certificate(
-    admin: &dyn Admin,
+    admin: &Operator,
     listener: &Listener,
     node: &str,
     until: &str,

@@ -7,7 +7,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use warren_api::{BrowseResult, MoveResult, RouteResult, Table};
 use warren_broker::Principal;
 use warren_broker::admin::{
-    Browse, BrowsedMessage, MessageState, MoveRequest, MoveTo, Moved, Removal, properties_table,
+    Browse, BrowsedMessage, MessageState, Move, MoveTo, Moved, Removal, properties_table,
 };
 use warren_types::groups::ScheduledAction;
 use warren_types::{QueueId, UnixMillis};
@@ -137,15 +137,16 @@ impl ApiRequest<'_> {
                 ));
             }
         };
-        let request = MoveRequest {
+        let request = Move {
             numbers,
             from: optional("from")?.unwrap_or_default(),
             until: optional("until")?.map(UnixMillis),
-            search: self.body.text("search")?.unwrap_or_default().to_owned(),
+            search: self.body.text("search")?.unwrap_or_default().to_owned().into(),
             ignore_case: self.body.boolean("ignore_case", false)?,
             copy: self.body.boolean("copy", false)?,
             include_delayed: self.body.boolean("include_delayed", false)?,
             to,
+            ..Move::default()
         };
         let (user, action) = (self.broker_user(), audit_action(&request));
         let moved = self.admin.move_messages(user.as_ref(), vhost, queue, self.queue_id()?, request).await;
@@ -195,7 +196,7 @@ impl ApiRequest<'_> {
 }
 
 /// Describes a move for the audit log. The search text is omitted, because it may be personal data.
-fn audit_action(request: &MoveRequest) -> String {
+fn audit_action(request: &Move) -> String {
     let verb = if request.copy { "copied" } else { "moved" };
     match &request.to {
         MoveTo::Origin => format!("messages {verb} to their origin"),

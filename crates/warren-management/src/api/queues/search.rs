@@ -93,7 +93,7 @@ impl Order {
 /// A search that owns its data, so that it can run on a blocking thread.
 struct Search {
     snapshot: Arc<Snapshot>,
-    reader: Arc<dyn CatalogueReader>,
+    reader: Arc<CatalogueReader>,
     /// The virtual hosts that are searched, in order.
     vhosts: Vec<Arc<str>>,
     /// Whether any policy sets a dead-letter exchange.
@@ -167,7 +167,7 @@ impl Search {
             Filter::DeadLetters => {
                 entry.class.has_dead_letter_argument
                     || (self.has_dead_letter_policy
-                        && self.snapshot.directory.has_dead_letter_exchange(entry.position, &*self.reader))
+                        && self.snapshot.directory.has_dead_letter_exchange(entry.position, &self.reader))
             }
             Filter::Paused => stats.is_paused,
             Filter::Unknown => !stats.is_known,

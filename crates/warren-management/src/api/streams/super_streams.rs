@@ -1,8 +1,8 @@
-//! Creates super streams. A super stream is a direct exchange with a binding to each of its partitions.
+//! Validates and authorizes the request that creates a super stream.
 
 use std::collections::BTreeSet;
 
-use warren_broker::admin::{AdminError, BindingInfo, ExchangeInfo, is_internal_queue};
+use warren_broker::admin::{SuperStreamError, is_internal_queue};
 use warren_broker::auth::Permission;
 use warren_types::{AMQPValue, FieldTable};
 
@@ -27,103 +27,31 @@ impl Default for PartitionLimit {
     }
 }
 
-struct Partition {
-    stream: String,
-    binding_key: String,
-}
-
 impl ApiRequest<'_> {
     pub(crate) async fn put_super_stream(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         check_name("super stream name", name)?;
-        let partition = |binding_key| Partition { stream: format!("{name}-{binding_key}"), binding_key };
-        let partitions: Vec<Partition> =
+        let partition = |binding_key| (format!("{name}-{binding_key}"), binding_key);
+        let partitions: Vec<(String, String)> =
             read_binding_keys(self.body, self.partition_limit)?.into_iter().map(partition).collect();
         let arguments = read_arguments(self.body)?;
         self.caller.require_access(self.admin, Permission::Read, Target::exchange(vhost, name)).await?;
-        for Partition { stream, .. } in &partitions {
+        for (stream, _) in &partitions {
             check_name("partition name", stream)?;
             self.caller
                 .require_access(self.admin, Permission::Configure, Target::queue(vhost, stream))
                 .await?;
             self.caller.require_access(self.admin, Permission::Write, Target::queue(vhost, stream)).await?;
         }
-        self.check_names_are_free(vhost, name, &partitions).await?;
-        let mut created = Vec::new();
-        let declared = self.declare_super_stream(vhost, name, &partitions, &arguments, &mut created).await;
-        // If the cluster is unavailable, each deletion would only wait for its timeout.
-        if let Err(AdminError::Refused(_)) = declared {
-            for stream in created {
-                if self.admin.delete_queue(vhost, stream, false, false).await.is_err() {
-                    break;
-                }
+        if let Some((stream, _)) = partitions.iter().find(|(stream, _)| is_internal_queue(stream)) {
+            return Err(ApiError::BadRequest(format!("the queue name '{stream}' is reserved")));
+        }
+        match self.admin.create_super_stream(vhost, name, &partitions, &arguments).await {
+            Ok(()) => Ok(Reply::NoContent),
+            Err(SuperStreamError::Exists(reason)) => Err(ApiError::BadRequest(reason)),
+            Err(SuperStreamError::Failed(error)) => {
+                Err(ApiError::from_put_error(error.into(), "vhost_not_found"))
             }
         }
-        declared.map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))?;
-        Ok(Reply::NoContent)
-    }
-
-    async fn check_names_are_free(
-        &self,
-        vhost: &str,
-        name: &str,
-        partitions: &[Partition],
-    ) -> Result<(), ApiError> {
-        self.admin.linearize().await?;
-        if self.exchange(vhost, name).is_ok() {
-            return Err(ApiError::BadRequest(format!("exchange '{name}' already exists in vhost '{vhost}'")));
-        }
-        for Partition { stream, .. } in partitions {
-            if is_internal_queue(stream) {
-                return Err(ApiError::BadRequest(format!("the queue name '{stream}' is reserved")));
-            }
-            if self.admin.spec(vhost, stream).is_some() {
-                return Err(ApiError::BadRequest(format!(
-                    "queue '{stream}' already exists in vhost '{vhost}'"
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds each stream that it creates to `created`.
-    async fn declare_super_stream<'p>(
-        &self,
-        vhost: &str,
-        name: &str,
-        partitions: &'p [Partition],
-        arguments: &FieldTable,
-        created: &mut Vec<&'p str>,
-    ) -> Result<(), AdminError> {
-        // The streams come first, because their arguments or the vhost's queue limit can cause a refusal.
-        for Partition { stream, .. } in partitions {
-            if self.admin.declare_queue(vhost, stream, true, false, arguments.clone()).await? {
-                created.push(stream);
-            }
-        }
-        let exchange = ExchangeInfo {
-            vhost: vhost.to_owned(),
-            name: name.to_owned(),
-            kind: "direct".to_owned(),
-            durable: true,
-            auto_delete: false,
-            internal: false,
-            arguments: table("x-super-stream", AMQPValue::Boolean(true)),
-            policy: None,
-            hashing: None,
-        };
-        self.admin.declare_exchange(exchange).await?;
-        for (order, Partition { stream, binding_key }) in (0..).zip(partitions) {
-            let binding = BindingInfo {
-                vhost: vhost.to_owned(),
-                source: name.to_owned(),
-                destination: stream.clone(),
-                to_queue: true,
-                routing_key: binding_key.clone(),
-                arguments: table("x-stream-partition-order", AMQPValue::LongLongInt(order)),
-            };
-            self.admin.bind(binding).await?;
-        }
-        Ok(())
     }
 }
 
@@ -158,7 +86,7 @@ fn read_binding_keys(body: &Object, PartitionLimit(max): PartitionLimit) -> Resu
 /// Converts the request's arguments to queue arguments. As in RabbitMQ, unknown ones are ignored.
 fn read_arguments(body: &Object) -> Result<FieldTable, ApiError> {
     let given = Object::new(field_table::to_map(&field_table::from_json(body.get("arguments"))?));
-    let mut arguments = table("x-queue-type", AMQPValue::LongString("stream".into()));
+    let mut arguments = FieldTable::default();
     for key in INTEGER_ARGUMENTS {
         let invalid = || ApiError::BadRequest(format!("{key} must be an integer"));
         if let Some(number) = given.get(key).map(|value| integer(value).ok_or_else(invalid)).transpose()? {
@@ -171,10 +99,4 @@ fn read_arguments(body: &Object) -> Result<FieldTable, ApiError> {
         }
     }
     Ok(arguments)
-}
-
-fn table(key: &str, value: AMQPValue) -> FieldTable {
-    let mut table = FieldTable::default();
-    table.insert(key.into(), value);
-    table
 }

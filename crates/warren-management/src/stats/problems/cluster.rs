@@ -8,13 +8,13 @@ use serde_json::Value;
 use warren_api::problems::{ClientName, ClusterFacts, Findings, HistoryDrops, UnroutableFacts};
 use warren_api::{HealthIssue, Node, Shard, StandbyPeer, StandbyStatus};
 use warren_broker::admin::{
-    Admin, HealthReport, NodeInfo, NodeStatus, ProcessStats, ShardInfo, UPGRADE_HOLD,
+    HealthReport, NodeInfo, NodeStatus, Operator, ProcessStats, ShardInfo, UPGRADE_HOLD,
 };
 use warren_types::NodeId;
 
 use super::local::{check_node_certificates, is_local};
 
-pub(super) async fn collect(admin: Arc<dyn Admin>) -> Findings {
+pub(super) async fn collect(admin: Arc<Operator>) -> Findings {
     let (statuses, process_stats, links, flow, standby) = tokio::join!(
         admin.node_statuses(),
         admin.process_stats(),

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use warren_api::problems::{CERTIFICATE_WARNING_DAYS, Findings, kinds};
-use warren_broker::admin::{Admin, HealthReport};
+use warren_broker::admin::{HealthReport, Operator};
 
 use crate::server::listeners::{Listener, deadline};
 
@@ -13,7 +13,7 @@ const NODE_CERTIFICATE_FORMAT: u32 = 12;
 /// The same for `corrupt_saved_messages`.
 const SAVED_MESSAGES_FORMAT: u32 = 12;
 
-pub(crate) fn local_findings(admin: &dyn Admin, listeners: &[Listener], is_suspended: bool) -> Findings {
+pub(crate) fn local_findings(admin: &Operator, listeners: &[Listener], is_suspended: bool) -> Findings {
     let (mut findings, name, nodes) = (Findings::default(), admin.node_name(), admin.nodes());
     if let Err(reason) = admin.ready() {
         findings.add_not_ready(&name, &reason);
@@ -50,13 +50,13 @@ pub(crate) fn local_findings(admin: &dyn Admin, listeners: &[Listener], is_suspe
     findings
 }
 
-pub(super) fn check_node_certificates(admin: &dyn Admin, findings: &mut Findings) {
+pub(super) fn check_node_certificates(admin: &Operator, findings: &mut Findings) {
     for member in admin.unmatched_certificates() {
         findings.add(kinds::UNMATCHED_NODE_CERTIFICATE, member);
     }
 }
 
-fn check_cluster_port(admin: &dyn Admin, findings: &mut Findings) {
+fn check_cluster_port(admin: &Operator, findings: &mut Findings) {
     if let Some(address) = admin.exposed_cluster_port() {
         let name = admin.node_name();
         findings.add_on_node(kinds::OPEN_CLUSTER_PORT, &name, format!("{address} on {name}"));
@@ -68,7 +68,7 @@ pub(super) fn is_local(issue: &HealthReport) -> bool {
     [kinds::SPLIT_CLUSTER.name, kinds::MISSING_MEMBERS.name].contains(&issue.kind)
 }
 
-fn check_certificates(admin: &dyn Admin, listeners: &[Listener], findings: &mut Findings) {
+fn check_certificates(admin: &Operator, listeners: &[Listener], findings: &mut Findings) {
     // In this format, lexical order is chronological order.
     let [now, soon] = [0, CERTIFICATE_WARNING_DAYS].map(|days| deadline(SystemTime::now(), days));
     for expiries in listeners.iter().filter_map(|listener| listener.expiries(admin)) {

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use warren_api::problems::{Findings, kinds};
-use warren_broker::admin::Admin;
+use warren_broker::admin::Operator;
 
 pub(crate) use self::local::local_findings;
 use self::refresh::{Cached, Freshness};
@@ -31,14 +31,14 @@ const SCAN_IDLE_FACTOR: u32 = 20;
 /// The latest findings. Those about queues are cached separately, because their cost grows with the number of queues.
 #[derive(Default)]
 pub(crate) struct Problems {
-    sources: OnceLock<(Arc<dyn Admin>, Arc<QueueCache>)>,
+    sources: OnceLock<(Arc<Operator>, Arc<QueueCache>)>,
     cluster: Arc<Cached<Findings>>,
     queues: Arc<Cached<Findings>>,
 }
 
 impl Problems {
     /// Sets the broker. Only the first call has an effect.
-    pub(crate) fn attach(&self, admin: Arc<dyn Admin>, queues: Arc<QueueCache>) {
+    pub(crate) fn attach(&self, admin: Arc<Operator>, queues: Arc<QueueCache>) {
         self.sources.get_or_init(|| (admin, queues));
     }
 

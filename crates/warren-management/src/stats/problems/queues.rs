@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use warren_api::problems::{DeadLetterTarget, Findings, QueueFacts, is_majority_lost, kinds};
-use warren_broker::admin::{Admin, CatalogueReader, CountsTimeout, Role};
+use warren_broker::admin::{CatalogueReader, CountsTimeout, Operator, Role};
 use warren_types::{NodeId, QueueHost, QueueId};
 
 use super::consumers::consumers_by_queue;
@@ -16,7 +16,7 @@ use crate::stats::census::Snapshot;
 use crate::stats::directory::{Entry, Position};
 use crate::stats::{age_ms, parked};
 
-pub(super) async fn collect(admin: Arc<dyn Admin>, cache: Arc<QueueCache>, max_age: Duration) -> Findings {
+pub(super) async fn collect(admin: Arc<Operator>, cache: Arc<QueueCache>, max_age: Duration) -> Findings {
     // The queues of a cluster that refuses clients do not run. The primary reports their problems.
     if admin.standby_role().0 != Role::Primary {
         return Findings::default();
@@ -50,7 +50,7 @@ pub(super) async fn collect(admin: Arc<dyn Admin>, cache: Arc<QueueCache>, max_a
     spawn_blocking(check).await.unwrap_or_default()
 }
 
-fn leaderless_hosts(admin: &dyn Admin) -> BTreeSet<QueueHost> {
+fn leaderless_hosts(admin: &Operator) -> BTreeSet<QueueHost> {
     let (nodes, mut shards) = (admin.nodes(), admin.shards());
     let is_running = |id: NodeId| nodes.iter().any(|node| node.running && node.id == id);
     shards.retain(|shard| {
@@ -63,7 +63,7 @@ fn leaderless_hosts(admin: &dyn Admin) -> BTreeSet<QueueHost> {
 /// Returns the findings, and the queues whose consumers must be checked.
 fn scan(
     snapshot: &Snapshot,
-    reader: &dyn CatalogueReader,
+    reader: &CatalogueReader,
     leaderless: &BTreeSet<QueueHost>,
 ) -> (Findings, Vec<Position>) {
     let (mut findings, mut suspects) = (Findings::default(), Vec::new());
@@ -85,7 +85,7 @@ fn scan(
     (findings, suspects)
 }
 
-fn add_abandoned_sessions(snapshot: &Snapshot, reader: &dyn CatalogueReader, findings: &mut Findings) {
+fn add_abandoned_sessions(snapshot: &Snapshot, reader: &CatalogueReader, findings: &mut Findings) {
     for session in reader.abandoned_sessions() {
         let stats = || session.queues.iter().map(|queue| snapshot.stats(queue.id, queue.host));
         // A client that has just returned may not be recorded yet.
@@ -129,7 +129,7 @@ fn facts_of<'a>(snapshot: &Snapshot, entry: Entry<'a>) -> QueueFacts<'a> {
 
 fn scan_vhost(
     snapshot: &Snapshot,
-    reader: &dyn CatalogueReader,
+    reader: &CatalogueReader,
     vhost: &str,
     ids: &[QueueId],
     findings: &mut Findings,

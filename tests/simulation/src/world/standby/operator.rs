@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
-use warren_broker::admin::{Admin, AdminError, Role, StandbyStatus};
+use warren_broker::admin::{AdminError, Operator, Role, StandbyStatus};
 
 use super::{Region, STEP_TIMEOUT_MS, StandbyRun, Step};
 use crate::standby::Ledger;
@@ -20,7 +20,7 @@ impl StandbyRun {
     pub(super) fn send<T, F>(
         &mut self,
         region: Region,
-        request: impl FnOnce(Arc<dyn Admin>) -> F,
+        request: impl FnOnce(Arc<Operator>) -> F,
     ) -> Request<T>
     where
         T: Send + 'static,
@@ -67,7 +67,7 @@ impl StandbyRun {
         &mut self,
         region: Region,
         what: &str,
-        request: impl Fn(Arc<dyn Admin>) -> F,
+        request: impl Fn(Arc<Operator>) -> F,
     ) -> Step<T>
     where
         T: Send + 'static,
@@ -82,7 +82,7 @@ impl StandbyRun {
         &mut self,
         region: Region,
         what: &str,
-        request: impl Fn(Arc<dyn Admin>) -> F,
+        request: impl Fn(Arc<Operator>) -> F,
         is_done: impl Fn(&Self) -> bool,
     ) -> Step<Option<T>>
     where
