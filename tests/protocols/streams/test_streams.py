@@ -194,3 +194,9 @@ class TestSuperStreams:
         for request in client.delete_super_stream, client.partitions, lambda one: client.route("0", one):
             with refused(Code.NO_STREAM):
                 request(super_stream.name)
+
+    def test_a_predeclared_exchange_is_refused_and_keeps_its_streams(self, client, channel, stream):
+        channel.call(1, "queue.bind", queue=stream, exchange="amq.direct", routing_key=stream)
+        with refused(Code.ACCESS_REFUSED):
+            client.delete_super_stream("amq.direct")
+        assert client.partitions("amq.direct") == [stream]
