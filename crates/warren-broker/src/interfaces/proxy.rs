@@ -15,6 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const PEEK_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum length of a header: in version 2, the fixed part and then the addresses and extensions.
 const HEADER_MAX_BYTES: usize = 16 + 2048;
+/// The signature and command of a version 2 header for the load balancer's own connection, such as a health check.
+const LOCAL_START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x20";
 
 /// An error from reading a PROXY header.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,7 +69,13 @@ async fn read_header(stream: &mut TcpStream) -> Result<Option<Addresses>, ProxyE
     let mut buffer = vec![0; HEADER_MAX_BYTES];
     let (addresses, header_bytes) = loop {
         let length = stream.peek(&mut buffer).await.ok().filter(|length| *length > 0);
-        let seen = length.and_then(|length| buffer.get(..length)).ok_or(ProxyError::Closed)?;
+        let seen = length.and_then(|length| buffer.get_mut(..length)).ok_or(ProxyError::Closed)?;
+        // The specification has the address family of a LOCAL header ignored, but the parser checks it.
+        if seen.starts_with(LOCAL_START)
+            && let Some(family) = seen.get_mut(LOCAL_START.len())
+        {
+            *family = 0;
+        }
         match ProxyHeader::parse(seen, ParseConfig::default()) {
             Ok((header, length)) => {
                 let tcp = header.proxied_address().filter(|found| found.protocol == Protocol::Stream);
@@ -144,6 +152,7 @@ mod tests {
     async fn local_and_unknown_connections_have_no_address() {
         assert_eq!(addresses(b"PROXY UNKNOWN\r\nAMQP").await, Ok(None));
         assert_eq!(addresses(&v2(0x20, 0, &[])).await, Ok(None));
+        assert_eq!(addresses(&v2(0x20, 0x11, &[])).await, Ok(None));
         assert_eq!(addresses(&v2(0x20, 0x11, &[0; 2048])).await, Ok(None));
         assert_eq!(addresses(&v2(0x21, 0x12, &[0; 12])).await, Ok(None));
         assert_eq!(addresses(&v2(0x21, 0x31, &[0; 216])).await, Ok(None));
