@@ -233,7 +233,7 @@ pub enum SessionRequest {
         /// The queue.
         queue: QueueId,
         /// The acknowledgement mode. With automatic acknowledgement, the home node settles the message
-        /// immediately.
+        /// once it has passed it to the client.
         ack_mode: AckMode,
         /// The client, for the queue's history.
         user: Actor,

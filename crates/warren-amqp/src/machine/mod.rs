@@ -16,7 +16,7 @@ use warren_types::connection::{
     self, Backpressure, ClosedChannel, Command, ConnectionDetails, Credentials, Event, Step,
     UNWRITTEN_MAX_BYTES,
 };
-use warren_types::request::Publish;
+use warren_types::request::{Publish, Reply};
 use warren_types::sasl::Mechanism;
 use warren_types::{AmqpError, PublishToken, QueueId, ReplyCode};
 
@@ -170,9 +170,13 @@ impl Machine {
             }
             Event::VhostOpened(result) => self.on_vhost_opened(now, result, out),
             Event::Response { channel, reply, .. } => {
-                let before = out.len();
+                let (before, is_fetched) = (out.len(), matches!(reply, Ok(Reply::Got(Some(_)))));
                 self.connection.reply(channel, reply, out);
                 self.count_responses(before, out);
+                if is_fetched {
+                    // This settles a get without acknowledgement, which must precede the client's next request.
+                    self.report_sent();
+                }
             }
             Event::Confirmed(tokens) => self.confirm(&tokens, true, out),
             Event::Rejected(tokens) => self.confirm(&tokens, false, out),

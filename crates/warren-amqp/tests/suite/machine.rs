@@ -10,9 +10,10 @@ use warren_amqp::client::{self, Decoder, ServerFrame, calls};
 use warren_amqp::methods::{AMQPClass, connection};
 use warren_amqp::{ConnectionConfig, Limits, Machine};
 use warren_types::connection::{Command, Event, Step};
-use warren_types::{AmqpError, ChannelNumber, ConnectionId, FieldTable, PublishToken, ReplyCode};
+use warren_types::request::{FetchedMessage, Reply};
+use warren_types::{AckMode, AmqpError, ChannelNumber, ConnectionId, FieldTable, PublishToken, ReplyCode};
 
-use crate::world::{C1, message, s};
+use crate::world::{C1, message, s, source};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -267,4 +268,21 @@ fn a_publisher_in_confirm_mode_gets_the_full_time_to_read_its_confirms() {
     driver.event(Event::Confirmed(vec![token]));
     driver.shut_down();
     assert_eq!(driver.publish_until_finished(), 100);
+}
+
+#[test]
+fn a_fetched_message_is_reported_as_sent_before_the_next_request_starts() {
+    let mut driver = Driver::open_without_confirms();
+    driver.send(1, calls::get(&s("q"), AckMode::Automatic));
+    driver.send(1, calls::get(&s("q"), AckMode::Automatic));
+    assert_eq!(driver.steps(), ["Request"]);
+    let got = FetchedMessage {
+        source: source(1, None),
+        redelivered: false,
+        counts: warren_types::DeliveryCounts::default(),
+        message: message(b"got"),
+        remaining: 1,
+    };
+    let response = Event::Response { channel: C1, tag: 0, reply: Ok(Reply::Got(Some(got))) };
+    assert_eq!(driver.event(response), ["Credit", "Request"]);
 }

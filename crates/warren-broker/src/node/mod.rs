@@ -418,6 +418,9 @@ impl Node {
                 {
                     warn!("timed out waiting for unconfirmed publishes to be stored");
                 }
+                // Once this node is gone, a leader must assume that the clients have received these messages.
+                let returned = self.broker.sessions.abandoned_gets.wait();
+                let _late = tokio::time::timeout_at(deadline, returned).await;
                 self.broker.sessions.wait_for_settlements().await;
             };
             if !self.is_removed() && tokio::time::timeout(timeout, stop).await.is_err() {

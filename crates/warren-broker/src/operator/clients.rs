@@ -123,7 +123,12 @@ impl Operator {
                         let mut message = delivery.message;
                         warren_message::amqp10::to_amqp_091(&mut message);
                         bytes += message.body.len();
-                        positions.push(delivery.position);
+                        if after == AfterGet::Ack {
+                            // An unsettled message would hold back the next one of its group.
+                            self.finish_get(&spec, vec![delivery.position], after).await;
+                        } else {
+                            positions.push(delivery.position);
+                        }
                         match ack_mode {
                             AckMode::Automatic => counts.get_no_ack += 1,
                             AckMode::Manual => counts.get += 1,
@@ -223,7 +228,7 @@ impl Operator {
         }
         let queue = spec.id;
         let input = match after {
-            AfterGet::Ack => return,
+            AfterGet::Ack => SessionInput::Settle { queue, positions, rejected: false },
             AfterGet::Requeue => SessionInput::Return { queue, positions, reason: ReturnReason::Requeued },
             AfterGet::RequeueFailed => {
                 SessionInput::Return { queue, positions, reason: ReturnReason::Failed }

@@ -20,6 +20,7 @@ use futures_util::future::join_all;
 use parking_lot::RwLock;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
+use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use warren_proto::session::{HomeFrame, LeaderFrame, SessionResponse, Subscribe, SubscribeOutcome};
 use warren_queue::{HomeConfig, HomeOutput, HomeSession};
@@ -62,12 +63,17 @@ pub(crate) struct Sessions {
     pub(crate) hosts: Arc<Hosts>,
     pub(crate) clients: Arc<Clients>,
     pub(crate) due_times: crate::queues::due_times::DueTimeCache,
+    /// The gets of closed connections whose messages have not been returned yet. The tracker is always closed, so
+    /// waiting on it ends as soon as it is empty.
+    pub(crate) abandoned_gets: TaskTracker,
     open: RwLock<HashMap<QueueHost, SessionHandle>>,
 }
 
 impl Sessions {
     pub(crate) fn new(cluster: Arc<Cluster>, hosts: Arc<Hosts>, clients: Arc<Clients>) -> Arc<Self> {
-        Arc::new(Self { cluster, hosts, clients, due_times: Default::default(), open: RwLock::default() })
+        let (due_times, open, abandoned_gets) = (Default::default(), RwLock::default(), TaskTracker::new());
+        abandoned_gets.close();
+        Arc::new(Self { cluster, hosts, clients, due_times, abandoned_gets, open })
     }
 
     /// Returns the session with `host`, starting it on first use. The handle is closed between two periods of service.

@@ -279,12 +279,15 @@ fn the_message_of_an_abandoned_get_is_requeued_as_undelivered() {
 }
 
 #[test]
-fn a_get_without_acknowledgement_settles_its_message() {
+fn a_get_without_acknowledgement_holds_its_message_until_the_connection_settles_it() {
     let mut home = attached();
     let kind = SessionRequest::Get { queue: Q, ack_mode: AckMode::Automatic, user: "app".into() };
     outputs(|out| home.send_request(RequestId(1), kind, out));
     let response = SessionResponse::Got { delivery: Some(delivery(1)), remaining: 0 };
     outputs(|out| home.on_frame(LeaderFrame::Reply { request: RequestId(1), response }, out));
+    assert_eq!(outputs(|out| home.flush(out)), []);
+    assert_eq!(home.held_count(), 1);
+    home.settle(Q, [range(1, 1).first], false);
     let settle = HomeFrame::Settle {
         seq: 1,
         queue: Q,

@@ -14,8 +14,8 @@ pub(in crate::client) fn is_single_active(spec: &QueueSpec) -> bool {
     spec.arguments.inner().get("x-single-active-consumer") == Some(&AMQPValue::Boolean(true))
 }
 
-/// Fetches one message, if the queue has any. With automatic acknowledgement, the session settles the
-/// message.
+/// Fetches one message, if the queue has any. With automatic acknowledgement, the connection settles the
+/// message when it sends it.
 ///
 /// # Errors
 /// Returns 403 if access is refused, 404 if the queue does not exist, 405 if the queue is locked, or 541 if

@@ -212,18 +212,21 @@ impl Client {
 
     /// Abandons all requests. Those that succeed anyway are undone.
     pub(in crate::client) fn abandon_requests(&mut self) {
-        std::mem::take(&mut self.gets).values().for_each(|permits| permits.close());
+        let gets = std::mem::take(&mut self.gets);
+        gets.values().for_each(|permits| permits.close());
         let mut requests = std::mem::take(&mut self.requests);
         if requests.is_empty() {
             return;
         }
         let undo = Undo { caller: self.caller.clone() };
+        let tracked = (!gets.is_empty()).then(|| self.caller.broker.sessions.abandoned_gets.token());
         self.caller.broker.spawn_serving(async move {
             while !requests.is_empty() {
                 if let Outcome::RequestResult(performed) = requests.next(true).await.outcome {
                     undo.undo(*performed).await;
                 }
             }
+            drop(tracked);
         });
     }
 }

@@ -4,7 +4,7 @@ use warren_proto::session::{
     Delivery, HomeFrame, LeaderFrame, SessionRequest, SessionResponse, StreamOffset, SubscribeOutcome,
 };
 use warren_types::request::ReturnReason;
-use warren_types::{AckMode, PositionRange, QueueId, RequestId, SubscriptionId};
+use warren_types::{PositionRange, QueueId, RequestId, SubscriptionId};
 
 use super::{Consumer, HomeOutput, HomeSession, Link, PendingRequest, memory_size};
 use crate::lane::stored;
@@ -169,22 +169,15 @@ impl HomeSession {
 
     fn on_reply(&mut self, request: RequestId, response: SessionResponse, outputs: &mut Vec<HomeOutput>) {
         let Some(PendingRequest { kind, is_awaited }) = self.requests.remove(&request) else { return };
-        if let (
-            SessionRequest::Get { queue, ack_mode, .. },
-            SessionResponse::Got { delivery: Some(delivery), .. },
-        ) = (&kind, &response)
+        if let (SessionRequest::Get { queue, .. }, SessionResponse::Got { delivery: Some(delivery), .. }) =
+            (&kind, &response)
         {
             let (queue, position) = (*queue, delivery.position);
-            match ack_mode {
-                _ if !is_awaited => {
-                    self.return_deliveries(
-                        queue,
-                        &[PositionRange::one(position)],
-                        ReturnReason::NeverDelivered,
-                    );
-                }
-                AckMode::Manual => self.holding.hold(queue, [position], None),
-                AckMode::Automatic => self.settle(queue, [position], false),
+            if is_awaited {
+                // A get without acknowledgement is held too, because its client may be gone before it is sent.
+                self.holding.hold(queue, [position], None);
+            } else {
+                self.return_deliveries(queue, &[PositionRange::one(position)], ReturnReason::NeverDelivered);
             }
         }
         if is_awaited {

@@ -49,6 +49,8 @@ pub struct Cluster<'a> {
     has_outage: bool,
     /// Whether the current operation requests an erasure.
     is_erasing: bool,
+    /// Whether the current operation is a get without acknowledgement, whose connection settles the message.
+    is_no_ack_get: bool,
     fault: Option<Fault>,
     /// The leader change during the current operation.
     pub change: Option<LeaderChange>,
@@ -111,6 +113,7 @@ impl<'a> Cluster<'a> {
             committed: 0,
             has_outage: false,
             is_erasing: false,
+            is_no_ack_get: false,
             fault: None,
             change: None,
             published: 0,
@@ -130,6 +133,7 @@ impl<'a> Cluster<'a> {
     pub fn apply(&mut self, op: &Op, fault: Option<Fault>) -> Observation {
         self.change = None;
         self.is_erasing = matches!(op, Op::Erase(_));
+        self.is_no_ack_get = matches!(op, Op::GetNoAck(_));
         let may_be_stale = self.node_of(op).is_some() || matches!(op, Op::Crash(..) | Op::Restart(_));
         let stale =
             self.stale_directory.clone().filter(|_| may_be_stale && fault == Some(Fault::StaleCatalogue));

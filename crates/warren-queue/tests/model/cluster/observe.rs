@@ -35,6 +35,9 @@ impl Cluster<'_> {
             }
             HomeOutput::Response { response, .. } => match response {
                 SessionResponse::Got { delivery: Some(delivery), .. } => {
+                    if self.is_no_ack_get {
+                        self.homes[usize::from(node)].session.settle(Q, [delivery.position], false);
+                    }
                     return self.receive_delivery(node, None, &delivery);
                 }
                 SessionResponse::Got { delivery: None, .. } => Response::Empty,
