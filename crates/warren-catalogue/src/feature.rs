@@ -9,7 +9,7 @@ use warren_proto::catalogue::NodeState;
 use warren_proto::standby::Role;
 pub use warren_types::Feature;
 pub use warren_types::log_format::LOG_FORMAT;
-use warren_types::log_format::{self, MINIMUM_LOG_FORMAT};
+use warren_types::log_format::{self, MINIMUM_LOG_FORMAT, UPGRADE_STEPS};
 
 use crate::state::Catalogue;
 
@@ -110,20 +110,41 @@ impl Catalogue {
         stored.min(self.peer_log_format().max(MINIMUM_LOG_FORMAT)).max(reached)
     }
 
-    /// Returns the members whose last start was below the minimum format.
-    pub fn outdated_members(&self) -> impl Iterator<Item = &NodeState> {
-        self.nodes().filter(|node| has_announced(node) && node.log_format < MINIMUM_LOG_FORMAT)
+    /// Returns the members whose last start was below a format.
+    fn members_below(&self, format: u32) -> impl Iterator<Item = &NodeState> {
+        self.nodes().filter(move |node| has_announced(node) && node.log_format < format)
+    }
+
+    /// Lists the members that keep the cluster below the minimum format, if any do.
+    fn outdated_members(&self) -> Option<String> {
+        let names: Vec<&str> =
+            self.members_below(MINIMUM_LOG_FORMAT).map(|node| node.name.as_str()).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// Explains why a node of this build must exit, if the cluster is below the minimum format and a running member has
+    /// announced less than `expected`. That member runs an older release and serves clients, which this node cannot.
+    pub fn rolling_upgrade_refusal(
+        &self,
+        expected: u32,
+        is_running: impl Fn(&NodeState) -> bool,
+    ) -> Option<String> {
+        let outdated = self.outdated_members()?;
+        let running = self.members_below(expected).find(|node| is_running(node))?;
+        Some(format!(
+            "node {} runs an older version, and a rolling upgrade needs log format {MINIMUM_LOG_FORMAT}, which these \
+             nodes have not announced: {outdated}; {UPGRADE_STEPS}",
+            running.name
+        ))
     }
 
     /// Explains which members keep the cluster below the minimum format, if any do.
     #[must_use]
     pub fn upgrade_obstacle(&self) -> Option<String> {
-        let names: Vec<&str> = self.outdated_members().map(|node| node.name.as_str()).collect();
-        (!names.is_empty()).then(|| {
+        self.outdated_members().map(|names| {
             format!(
                 "the cluster serves no clients until it has log format {MINIMUM_LOG_FORMAT}; start the new version on \
-                 these nodes, or remove them with `warren nodes remove`: {}",
-                names.join(", ")
+                 these nodes, or remove them with `warren nodes remove`: {names}"
             )
         })
     }

@@ -73,6 +73,23 @@ fn an_old_cluster_reaches_the_minimum_format_with_its_last_node_even_under_a_hol
 }
 
 #[test]
+fn a_rolling_upgrade_is_refused_while_a_stopped_member_keeps_an_old_format() {
+    let mut catalogue = world_at(10);
+    let refusal = |catalogue: &Catalogue| {
+        catalogue.rolling_upgrade_refusal(catalogue.log_format_to_announce(), |node| node.name == "n2")
+    };
+    (1..=2).for_each(|node| restart(&mut catalogue, node, 11));
+    let reason = refusal(&catalogue).unwrap();
+    assert!(
+        reason.starts_with("node n2 runs an older version") && reason.contains("announced: n3;"),
+        "{reason}"
+    );
+    restart(&mut catalogue, 2, 12);
+    assert_eq!(refusal(&catalogue), None, "after a full stop, the nodes wait for the last one");
+    assert_eq!(refusal(&world_at(11)), None);
+}
+
+#[test]
 fn the_minimum_format_only_rises() {
     let mut catalogue = world();
     assert_eq!([0, 12].map(|stored| catalogue.minimum_log_format(stored)), [0, 12]);

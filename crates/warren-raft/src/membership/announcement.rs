@@ -29,7 +29,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     announce_start(&shared).await;
     let mut logged = None;
     while shared.stop.run_until_cancelled(tokio::time::sleep(HOLD_INTERVAL)).await.is_some() {
-        if minimum_format::stop_if_held_back(&shared) {
+        if minimum_format::stop_if_held_back(&shared, false) {
             return;
         }
         let obstacle = shared.catalogue.read().upgrade_obstacle();
@@ -89,7 +89,7 @@ async fn announce_start(shared: &Shared) {
                     return;
                 }
             } else if client::linearize(shared, PROPOSE_TIMEOUT).await.is_ok() {
-                if minimum_format::stop_if_held_back(shared) {
+                if minimum_format::stop_if_held_back(shared, true) {
                     return;
                 }
                 // Clients are served only after the start is recorded, so all queues found until then belong

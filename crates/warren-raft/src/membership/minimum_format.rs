@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use warren_catalogue::Catalogue;
 use warren_store::{Store, StoreError};
-use warren_types::log_format::{MINIMUM_LOG_FORMAT, UPGRADE_STEPS};
+use warren_types::log_format::MINIMUM_LOG_FORMAT;
 
 use crate::blocking;
 use crate::context::Shared;
@@ -43,25 +43,21 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Stops this node if a running member keeps the cluster below the minimum format, as release 0.4.0 does under a hold.
-/// The shards that this node leads would otherwise stall. Returns whether it has. The catalogue must be current.
-pub(crate) fn stop_if_held_back(shared: &Shared) -> bool {
+/// Stops this node if the cluster is below the minimum format while a member runs an older release. The shards that this
+/// node leads would otherwise stall. Returns whether it has. The catalogue must be current.
+pub(crate) fn stop_if_held_back(shared: &Shared, is_starting: bool) -> bool {
     let reason = {
         let (table, catalogue) = (shared.peers.table(), shared.catalogue.read());
         if is_reached(shared, &catalogue) {
             return false;
         }
-        let running = catalogue.outdated_members().find(|node| {
+        // Later, a member of this release may just not have noticed the end of a hold yet.
+        let expected = if is_starting { catalogue.log_format_to_announce() } else { MINIMUM_LOG_FORMAT };
+        catalogue.rolling_upgrade_refusal(expected, |node| {
             table
                 .get(&node.id)
                 .is_some_and(|peer| peer.is_connected() && peer.incarnation == node.incarnation)
-        });
-        let Some(node) = running else { return false };
-        format!(
-            "node {} runs with log format {}, but a rolling upgrade needs format {MINIMUM_LOG_FORMAT}; {UPGRADE_STEPS}",
-            node.name, node.log_format
-        )
+        })
     };
-    shared.fail(&reason);
-    true
+    reason.inspect(|reason| shared.fail(reason)).is_some()
 }
