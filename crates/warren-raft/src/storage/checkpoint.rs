@@ -127,6 +127,12 @@ pub(crate) async fn write_checkpoint(
     shared: &Arc<Shared>,
     reason: Reason,
 ) -> Result<MoveOutcome, StoreError> {
+    // Until the node may serve, its former release must be able to take over the data. No host writes to the logs yet.
+    if matches!(reason, Reason::Routine | Reason::Shutdown)
+        && !minimum_format::is_reached(shared, &shared.catalogue.read())
+    {
+        return Ok(MoveOutcome::All);
+    }
     let watched = shared.checkpoint_watch.begin();
     // The lock serializes checkpoints.
     let mut retention = shared.checkpoint_lock.lock().await;
