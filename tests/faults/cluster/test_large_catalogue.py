@@ -74,12 +74,12 @@ def test_a_new_node_gets_the_catalogue_as_a_snapshot(single):
 
 
 def is_in_pieces(node):
-    """Whether the database has the column family that makes older releases refuse it."""
+    """Whether the database has the column family that marks a catalogue in pieces."""
     newest = max(node.data_path.rglob("OPTIONS-*[0-9]"), key=lambda path: path.name)
     return "catalogue_in_pieces" in newest.read_text()
 
 
-def test_a_catalogue_in_pieces_is_joined_at_shutdown_without_further_changes(single):
+def test_a_catalogue_in_pieces_survives_a_restart(single):
     node = single.nodes[0]
     # The first 4 MiB make the catalogue large, and the next 4 MiB trigger a checkpoint.
     rounds = [[f"{prefix}-{number}" for number in range(42)] for prefix in ("first", "second")]
@@ -92,7 +92,6 @@ def test_a_catalogue_in_pieces_is_joined_at_shutdown_without_further_changes(sin
     eventually(lambda: is_in_pieces(node), "the catalogue is written in pieces")
 
     assert node.stop() == 0
-    assert not is_in_pieces(node)
     client = start(node)
     for name in rounds[0] + rounds[1]:
         client.call(1, "queue.declare", queue=name, passive=True)

@@ -128,19 +128,16 @@ impl CatalogueMachine {
         }
     }
 
-    /// Whether the stored catalogue is in pieces, or a running checkpoint may soon make it so.
-    pub(crate) fn may_be_in_pieces(&self) -> bool {
-        // In this order, because a checkpoint that ends in between has marked the store.
-        let is_checkpointing = self.inner.lock().is_checkpointing;
-        is_checkpointing || self.store.has_blob_in_pieces()
+    /// Whether a background checkpoint is running.
+    pub(crate) fn is_checkpointing(&self) -> bool {
+        self.inner.lock().is_checkpointing
     }
 
-    /// Encodes the catalogue, unless it is unchanged and `even_if_unchanged` is false. Blocks the calling thread, but
-    /// holds no lock meanwhile.
-    pub(crate) fn checkpoint_part(&self, even_if_unchanged: bool) -> Option<(CheckpointPart, Progress)> {
+    /// Encodes the catalogue, unless it is unchanged. Blocks the calling thread, but holds no lock meanwhile.
+    pub(crate) fn checkpoint_part(&self) -> Option<(CheckpointPart, Progress)> {
         let (progress, frozen) = {
             let mut inner = self.inner.lock();
-            if inner.progress == inner.durable && !even_if_unchanged {
+            if inner.progress == inner.durable {
                 return None;
             }
             inner.schedule.clear_changes();

@@ -92,7 +92,7 @@ impl Machine {
         budget: &mut usize,
     ) -> Result<Option<(CheckpointPart, Progress)>, StoreError> {
         match self {
-            Self::Catalogue(machine) => Ok(machine.checkpoint_part(false)),
+            Self::Catalogue(machine) => Ok(machine.checkpoint_part()),
             Self::Shard(machine) => machine.checkpoint_part(purge_up_to, budget),
         }
     }

@@ -35,7 +35,7 @@ enum Interruption {
 /// Starts a checkpoint, unless the catalogue is unchanged or one is running. The next routine checkpoint after it
 /// purges the log.
 pub(crate) fn start(shared: &Arc<Shared>, machine: &Arc<CatalogueMachine>) {
-    // The checkpoint at shutdown must be the last, because it leaves no pieces.
+    // The shutdown would interrupt it.
     if shared.stopping.load(Ordering::Acquire) {
         return;
     }

@@ -114,7 +114,7 @@ pub(crate) enum Reason {
     Snapshot(GroupId),
     /// A full compaction needs all logs purged. If it is forced, followers and standbys may then need snapshots.
     Compaction { is_forced: bool },
-    /// The node is stopping. A catalogue in pieces is rewritten whole, which is what an older release needs to start.
+    /// The node is stopping.
     Shutdown,
 }
 
@@ -172,9 +172,6 @@ pub(crate) async fn write_checkpoint(
         for (group, target, is_deferred) in targets {
             let part = match &group.machine {
                 _ if is_deferred => None,
-                Machine::Catalogue(machine) if reason == Reason::Shutdown => {
-                    machine.checkpoint_part(machine.may_be_in_pieces())
-                }
                 machine => machine.checkpoint_part(target, &mut budget)?,
             };
             match part {
@@ -275,7 +272,7 @@ fn defer(shared: &Arc<Shared>, machine: &Machine, reason: Reason, must_shrink_lo
     match reason {
         Reason::LowDisk | Reason::Compaction { .. } => false,
         Reason::Snapshot(_) => true,
-        Reason::Shutdown => can_wait && !machine.may_be_in_pieces(),
+        Reason::Shutdown => can_wait && !machine.is_checkpointing(),
         Reason::Routine if schedule.size_bytes() < shared.options.large_catalogue_bytes => can_wait,
         Reason::Routine => {
             if must_shrink_log || !schedule.has_few_changes() {

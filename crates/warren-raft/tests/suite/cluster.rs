@@ -168,7 +168,7 @@ fn a_node_that_is_behind_the_purged_log_gets_a_snapshot() {
 }
 
 #[test]
-fn a_catalogue_in_pieces_survives_a_crash_and_is_joined_at_shutdown() {
+fn a_catalogue_in_pieces_survives_a_crash_and_a_shutdown() {
     let mut world = TestCluster::new(1);
     world.options.large_catalogue_bytes = 0;
     world.options.checkpoint_interval = Duration::from_millis(200);
@@ -199,10 +199,7 @@ fn a_catalogue_in_pieces_survives_a_crash_and_is_joined_at_shutdown() {
     world.kill(0);
     world.options.checkpoint_interval = Duration::from_secs(3600);
     restart(&mut world);
-    let store = world.node(0).store.clone();
     world.stop(0);
-    assert!(!store.has_blob_in_pieces());
-    drop(store);
     restart(&mut world);
 }
 

@@ -85,7 +85,7 @@ impl Store {
         core.failure.record_result(delete_abandoned_pieces(&core.rocks, name))
     }
 
-    /// Returns whether older releases would refuse the store because of a blob in pieces. A checkpoint with
+    /// Returns whether a blob is stored in pieces. A checkpoint with
     /// [`crate::CheckpointPart::blob`] ends that.
     #[must_use]
     pub fn has_blob_in_pieces(&self) -> bool {
