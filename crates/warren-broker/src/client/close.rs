@@ -19,10 +19,7 @@ use crate::session::handle::{SessionHandle, SessionInput};
 
 /// How long a client's last publishes may wait for capacity after its connection has ended.
 const PUBLISH_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a closing connection waits for the deliveries that are in flight to it. The session's next connection
-/// waits twice as long for this one to end.
-const PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the last publishes of a session wait for a backend. With `PAUSE_TIMEOUT`, this is less than the session's
+/// How long the last publishes of a session wait for a backend. This is less than the session's
 /// next connection waits, so they cannot be stored after that connection's publishes.
 const CLAIMED_CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -58,29 +55,6 @@ impl Client {
         }
     }
 
-    /// Requeues all deliveries while the consumers still exist. A leader of release 0.2.0 or earlier would
-    /// otherwise send newer messages to the session's next connection before the requeued ones.
-    async fn requeue_before_unsubscribing(&mut self) {
-        let (paused, outbox) = (self.pause_all(), &mut self.outbox);
-        let paused = async {
-            while !outbox.is_empty() {
-                outbox.send_some().await;
-            }
-            paused.await;
-        };
-        // After a timeout, late deliveries are still requeued.
-        let _slow = tokio::time::timeout(PAUSE_TIMEOUT, paused).await;
-        self.requeue_unacked();
-        self.requeue_deferred();
-        let mut events = Vec::new();
-        self.caller.mailbox.take(&mut events, |event| matches!(event, ClientEvent::Deliver { .. }));
-        for event in events {
-            if let ClientEvent::Deliver { host, queue, deliveries, .. } = event {
-                self.return_unsent(host, queue, &deliveries);
-            }
-        }
-    }
-
     /// Routes the remaining publishes. Those that this node's catalogue cannot route, or that a backend has not
     /// granted in time, are dropped, since there is no client left to notify.
     async fn route_last_publishes(&mut self) {
@@ -110,10 +84,6 @@ impl Client {
         // A client that only tries out a password never opens a virtual host.
         if self.publisher.is_none() && !self.caller.user.is_empty() {
             self.audit_session(None);
-        }
-        // A session whose queues are exclusive has no next connection.
-        if self.has_claimed && !self.owns_queues {
-            self.requeue_before_unsubscribing().await;
         }
         self.unsubscribe_all();
         self.requeue_unacked();

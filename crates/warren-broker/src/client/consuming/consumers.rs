@@ -3,10 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use futures_util::future::join_all;
-use tokio::sync::oneshot;
 use warren_api::calls::ConsumerInfo;
-use warren_proto::session::{Delivery, PREFETCH_PAUSED, SessionRequest};
+use warren_proto::session::{Delivery, PREFETCH_PAUSED};
 use warren_types::connection::DeliveryOrigin;
 use warren_types::request::{Reply, ReturnReason, Settlement};
 use warren_types::{
@@ -83,23 +81,6 @@ impl Client {
             .registered
             .iter()
             .filter_map(|(subscription, consumer)| Some((*subscription, consumer.timeout_ms?)))
-    }
-
-    /// Pauses the consumers that acknowledge their deliveries. The future resolves once the deliveries that were
-    /// in flight to them have reached the mailbox.
-    pub(in crate::client) fn pause_all(&mut self) -> impl Future<Output = ()> + Send + use<> {
-        let mut responses = Vec::new();
-        for (subscription, consumer) in self.consumers.registered.clone() {
-            if consumer.ack_mode == AckMode::Manual {
-                self.pause_consumer(subscription);
-                // The leader's response follows its last delivery.
-                let ask = SessionRequest::Info { queue: consumer.queue, uses: false, after_deaths: false };
-                let (answer, response) = oneshot::channel();
-                self.send(consumer.host, SessionInput::Request { ask, answer });
-                responses.push(response);
-            }
-        }
-        async move { drop(join_all(responses).await) }
     }
 
     pub(in crate::client) fn subscriptions(&self) -> Vec<SubscriptionId> {
