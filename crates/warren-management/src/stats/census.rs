@@ -98,8 +98,7 @@ impl QueueStats {
             deliver: rate(deliver + deliver_no_ack + get + get_no_ack),
             // A message that is delivered with automatic acknowledgement leaves the queue at once.
             ack: rate(ack + deliver_no_ack + get_no_ack),
-            // The leaders of earlier releases report only the counters.
-            is_polled: counts.detail.is_polled || get + get_no_ack > 0,
+            is_polled: counts.detail.is_polled,
             has_idle_consumers: counts.detail.capacity > 500,
             was_consumed,
             is_delay_queue: counts.detail.dead_letters_on_expiry && counts.consumers == 0 && !was_consumed,
