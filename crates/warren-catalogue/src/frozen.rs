@@ -158,7 +158,7 @@ impl FrozenCatalogue {
         };
         for vhost in &mut self.vhosts {
             vhost.topology_revision = 0;
-            // A standby of an older release does not keep them.
+            // A standby that has copied them before log format 10 lacks them.
             vhost.declarers = Declarers::default();
         }
         hash(&self.encode())

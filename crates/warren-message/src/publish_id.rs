@@ -5,8 +5,8 @@ use warren_types::{AMQPValue, Message};
 
 use crate::properties::{Properties, with_header};
 
-/// The header that holds the publish ID. Its value is an array, because older releases would pass a scalar
-/// header to MQTT subscribers as a user property.
+/// The header that holds the publish ID. Its value is an array, as in the messages that earlier releases
+/// have stored.
 const HEADER: &str = "x-mqtt-publish-id";
 
 /// Identifies an MQTT QoS 2 message or will. After a crash, another node routes it again with the same id.

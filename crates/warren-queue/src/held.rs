@@ -11,11 +11,11 @@ use warren_types::{Position, PositionRange, SubscriptionId};
 use crate::lane::LaneId;
 
 /// The reserved subscription id under which a home node claims deliveries that it is returning. No consumer
-/// has this id, so a leader of an older release treats such a claim like that of a cancelled consumer.
+/// has this id.
 pub(crate) const RETURNING_SUBSCRIPTION: SubscriptionId = SubscriptionId(0);
 
 /// The lane that a home node adds to a queue's id when it resends a return of messages that it has received again since.
-/// The leader only counts such a return. A leader of an older release knows no such queue, and ignores it.
+/// The leader only counts such a return.
 pub(crate) const SUPERSEDED_LANE: LaneId = LaneId::STATE;
 
 /// A map from positions to values.

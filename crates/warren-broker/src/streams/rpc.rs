@@ -10,8 +10,8 @@ use warren_types::{NodeId, QueueHost, QueueSpec};
 use super::serve;
 use super::state::Streams;
 
-/// The first byte of a request. It sets these requests apart from an operator's, which use the same call, and makes an
-/// older release refuse them, because no Protocol Buffers message starts with it.
+/// The first byte of a request. It sets these requests apart from an operator's, which use the same call,
+/// because no Protocol Buffers message starts with it.
 const MARKER: u8 = 0;
 /// How long a leader may take to respond, unless it is replaced first. A large chunk may have to cross a slow link.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -2,8 +2,7 @@
 //! has already seen, which provides exactly-once delivery for MQTT QoS 2.
 //!
 //! Each id is stored in the queue's key lane, in the same record as its message. Only the latest id of each
-//! slot is kept, so the state grows with the number of publishers, and not with the number of messages. A
-//! leader of an older release treats these records as window keys, and evicts them.
+//! slot is kept, so the state grows with the number of publishers, and not with the number of messages.
 
 use std::collections::{BTreeSet, HashMap};
 

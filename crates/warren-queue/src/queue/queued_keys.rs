@@ -3,8 +3,8 @@
 //!
 //! Each key is a [`KeyRecord`] in the queue's key lane, and holds the position of its message. It is stored
 //! and settled in the same log records as that message, so a new leader rebuilds the index without reading
-//! any message body. A leader of an older release treats these records as window keys and does not release
-//! them. A key is therefore valid only if the queue still has a message at its position.
+//! any message body. Stored data may have keys that a leader of an older release did not release with their
+//! messages. A key is therefore valid only if the queue still has a message at its position.
 
 use std::collections::{BTreeMap, HashMap};
 

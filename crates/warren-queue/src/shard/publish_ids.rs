@@ -1,8 +1,7 @@
 //! Detects duplicate publishes by their [`PublishId`].
 //!
 //! A stream stores its publish ids in a *companion* queue, which has only a key lane and an id that the
-//! catalogue never assigns. The stream's own key lane cannot be used, because a leader of an older release
-//! never loads it, and would block publishes forever waiting for it.
+//! catalogue never assigns. Stored streams have their ids there, so the stream's own key lane stays unused.
 
 use std::collections::BTreeSet;
 

@@ -16,7 +16,7 @@ const VERSION: u8 = 1;
 /// The digest used while a membership change is in progress.
 pub(crate) const UNSETTLED: u32 = 0;
 /// A sentinel claim announcing that a node is shutting down and should not become a leader. No group has this
-/// id, so an older release stores the claim and never looks it up.
+/// id.
 pub(crate) const STOPPING: Claim = Claim { group: GroupId(u32::MAX), term: Term(0), members: UNSETTLED };
 /// A sentinel claim that accompanies [`STOPPING`] while a node is in maintenance mode.
 pub(crate) const MAINTENANCE: Claim = Claim { group: GroupId(u32::MAX - 1), ..STOPPING };

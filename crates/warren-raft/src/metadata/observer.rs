@@ -5,7 +5,7 @@
 //! the command with its identity, and recognizes the mark when it applies the log.
 //!
 //! The mark is a Protobuf field in front of the encoded command. Decoders skip it as an unknown field, so it has no
-//! effect on the catalogue, and older releases can read the entry.
+//! effect on the catalogue.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use warren_proto::catalogue::Command;

@@ -44,8 +44,8 @@ pub(crate) struct QueueEntry {
     pub(crate) sequence_limit: u64,
     /// A revision of the catalogue in which the queue had this `group_by`; 0 if it is unknown.
     pub(crate) revision: u64,
-    /// Whether only reserved messages may have been delivered. Release 0.2.0 makes no reservations, and clears this flag
-    /// by rewriting the entry before its first delivery.
+    /// Whether only reserved messages may have been delivered. The entries of release 0.2.0, which made no
+    /// reservations, lack this flag.
     pub(crate) has_reservations: bool,
 }
 
