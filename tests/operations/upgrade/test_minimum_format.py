@@ -83,6 +83,20 @@ def test_a_rolling_upgrade_needs_a_finalized_previous_release(
 
 
 @pytest.mark.limit(300)
+def test_a_rolling_upgrade_is_refused_while_a_stopped_member_has_an_old_format(
+    binary, previous_release, release_0_2, tmp_path
+):
+    with small_cluster(release_0_2, tmp_path) as cluster:
+        first, second, last = cluster.nodes
+        switch(first, previous_release)
+        switch(second, previous_release)
+        last.stop()
+        first.stop()
+        start(first, binary)
+        assert_exits(first, f"have not announced: {last.name};")
+
+
+@pytest.mark.limit(300)
 @pytest.mark.parametrize("is_held", [False, True])
 def test_a_killed_old_cluster_serves_once_every_node_runs_this_build(binary, release_0_2, tmp_path, is_held):
     with small_cluster(release_0_2, tmp_path) as cluster:
