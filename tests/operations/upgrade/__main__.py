@@ -1,11 +1,12 @@
 """Keeps what a build stores and offers, for the tests of later builds:
 
-    WARREN_BIN=... python -m operations.upgrade NAME [--only stored|backlog|paired|surface]  (in tests/)
+    WARREN_BIN=... python -m operations.upgrade NAME [--only stored|backlog|held|paired|surface]  (in tests/)
 
 writes NAME/stored.tar.xz (a data directory with one of everything), NAME/backup.tar.xz (the same as `warren
 backup` copies it), NAME/backup.xz (the same through a pipe), NAME/backlog.tar.xz (body files),
-NAME/paired.tar.xz (a primary and its standby) and NAME/surface.json (commands, flags, settings, routes,
-fields, metrics). A build whose format is new also gets a line in `FORMATS` of `test_stored.py`."""
+NAME/held.tar.xz (killed in mid-write under an upgrade hold), NAME/paired.tar.xz (a primary and its standby)
+and NAME/surface.json (commands, flags, settings, routes, fields, metrics).
+A build whose format is new also gets a line in `FORMATS` of `test_stored.py`."""
 
 import argparse
 import contextlib
@@ -29,6 +30,7 @@ from . import (
     stored_deduplication,
     stored_events,
     stored_groups,
+    stored_held,
     stored_history,
     stored_links,
     stored_protocols,
@@ -103,6 +105,13 @@ def keep_backlog(binary: Path, name: str) -> None:
             archive.add(node.data_path, name)
 
 
+def keep_held(binary: Path, name: str) -> None:
+    with tempfile.TemporaryDirectory() as directory, single(binary, directory) as cluster:
+        stored_held.fill_and_kill(cluster.nodes[0])
+        with tarfile.open(FOLDER / name / "held.tar.xz", "w:xz") as archive:
+            archive.add(cluster.nodes[0].data_path, name)
+
+
 def keep_paired(binary: Path, name: str) -> None:
     with tempfile.TemporaryDirectory() as directory:
         stored_standby.record(binary, Path(directory), FOLDER / name / "paired.tar.xz")
@@ -127,7 +136,13 @@ def main() -> None:
         prog="upgrade", description=__doc__, formatter_class=argparse.RawTextHelpFormatter
     )
     parser.add_argument("name", help="the version and the commit of the build, such as 0.4.0-b2b2a89")
-    kinds = {"stored": keep_stored, "backlog": keep_backlog, "paired": keep_paired, "surface": keep_surface}
+    kinds = {
+        "stored": keep_stored,
+        "backlog": keep_backlog,
+        "held": keep_held,
+        "paired": keep_paired,
+        "surface": keep_surface,
+    }
     parser.add_argument("--only", choices=kinds)
     given = parser.parse_args()
     binary = find_binary()

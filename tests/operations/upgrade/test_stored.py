@@ -19,6 +19,7 @@ from . import (
     stored_deduplication,
     stored_events,
     stored_groups,
+    stored_held,
     stored_history,
     stored_links,
     stored_protocols,
@@ -58,6 +59,7 @@ FORMATS = {
 BACKUPS = sorted(path.parent.name for path in FOLDER.glob("*/backup.tar.xz"))
 PIPED_BACKUPS = sorted(path.parent.name for path in FOLDER.glob("*/backup.xz"))
 BACKLOGS = sorted(path.parent.name for path in FOLDER.glob("*/backlog.tar.xz"))
+HELD = sorted(path.parent.name for path in FOLDER.glob("*/held.tar.xz"))
 
 
 @pytest.fixture
@@ -112,6 +114,16 @@ def test_a_backlog_survives_kills_while_it_is_rewritten(opened, build):
     assert node.ask("compact", "--wait")[0] == 0
     assert stored_files and stored_files.isdisjoint(stored_backlog.body_files(node))
     assert [(name, seen) for name, right, seen in stored_backlog.inspect(node) if not right] == []
+
+
+@pytest.mark.parametrize("build", HELD)
+def test_a_node_that_was_killed_under_a_hold_keeps_its_messages_and_the_hold(opened, build):
+    node, queue = opened(build, "held"), stored_held.QUEUE
+    assert node.http("/api/warren/upgrade")["held"]
+    with stored.connect(node) as connection:
+        bodies = [content for _, content in stored.take(connection.channel(), queue)]
+    assert len(bodies) >= stored_held.CONFIRMED
+    assert bodies == [stored.body(queue, number) for number in range(len(bodies))]
 
 
 @pytest.mark.parametrize("build", BACKUPS)
