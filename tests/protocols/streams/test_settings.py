@@ -2,9 +2,11 @@
 
 import socket
 import ssl
+from pathlib import Path
 
 import pytest
 from kit.cluster import Cluster, free_port
+from kit.http import http
 from kit.stream import speak_streams
 from kit.stream_codec import GZIP, Batch, Code
 
@@ -95,3 +97,13 @@ def test_the_limits_are_settings(connect, nodes, stream, name):
     assert publisher.outcomes(1) == [(2, Code.PRECONDITION_FAILED)]
     publisher.send(bytes(66000))
     assert client.closed() == Code.FRAME_TOO_LARGE
+
+
+def test_a_super_stream_stores_the_default_queue_type_like_any_queue(binary: Path, tmp_path: Path) -> None:
+    cluster = Cluster(binary, tmp_path, 1)
+    [node] = cluster.nodes
+    node.options += ["--shards", "1", "--default-queue-type", "quorum"]
+    with cluster:
+        assert http(node, "PUT", "/stream/super-streams/%2F/s", {"partitions": 1})[0] == 204
+        node.restart("--shards", "1")
+        assert http(node, "GET", "/vhosts/%2F")[1]["default_queue_type"] == "quorum"

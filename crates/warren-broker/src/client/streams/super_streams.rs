@@ -105,6 +105,7 @@ async fn declare(
     arguments: &FieldTable,
     created: &mut Vec<String>,
 ) -> Result<(), AmqpError> {
+    broker.store_default_queue_type(vhost).await?;
     // The streams come first, because their arguments or the vhost's queue limit can cause a refusal. Other clients
     // then also rarely see only some of the partitions.
     for (stream, _) in partitions {
