@@ -46,6 +46,13 @@ pub(crate) async fn move_messages(
     sessions.cluster.spawn_serving(run(Arc::clone(sessions), Arc::clone(quotas), request))?.await.ok()?
 }
 
+/// Returns the error of a move that `max-bytes` has stopped at its first message. A move that has made progress reports
+/// it instead, and the caller's next request gets the error.
+pub(crate) fn limit_error(moved: &Moved) -> Option<String> {
+    let max = moved.reached_max_bytes.filter(|_| moved.moved == 0)?;
+    Some(format!("the next message would exceed vhost limit max-bytes ({max})"))
+}
+
 /// Moves as many of the requested messages as the work limit allows. Returns `None` if this node does not
 /// serve the queue.
 async fn run(sessions: Arc<Sessions>, quotas: Arc<Quotas>, moving: Move) -> Option<Moved> {

@@ -13,6 +13,7 @@ use super::clients::check_not_locked;
 use crate::access::{Principal, resource_check};
 use crate::audit::Actor;
 use crate::client::requests::stream;
+use crate::messages::transfer::limit_error;
 use crate::queues::internal::check_not_internal;
 
 /// The caller must have checked the user's read permission on the queue. Positions restart in a queue that is declared
@@ -83,13 +84,8 @@ impl Operator {
             }
             self.check_destination(user, vhost, &request.to).await?;
             let moving = Move { queue: spec.id, user: Actor::current_user(), ..request };
-            match call_leader(&self.broker, spec.host, &moving).await? {
-                // A request that has made progress reports it. The caller's next request then gets this error.
-                Moved { moved: 0, reached_max_bytes: Some(max), .. } => Err(AdminError::Unavailable(
-                    format!("the next message would exceed vhost limit max-bytes ({max})"),
-                )),
-                moved => Ok(moved),
-            }
+            let moved = call_leader(&self.broker, spec.host, &moving).await?;
+            limit_error(&moved).map_or(Ok(moved), |reason| Err(AdminError::Unavailable(reason)))
         })
     }
 

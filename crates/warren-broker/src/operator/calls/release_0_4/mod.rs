@@ -17,7 +17,7 @@ use bytes::Bytes;
 use warren_api::calls::{
     ActOnScheduled, CloseConnection, CloseConnections, Compact, ControlQueue, GetAttempts, GetExchangeFlows,
     GetFlow, GetLinkReports, GetNodeStatus, GetProcessStats, GetVhostFlows, ListConnections, ListGroups,
-    Move, Release, RemoveMessage,
+    Move, Moved, Release, RemoveMessage,
 };
 use warren_proto::operate_0_4::reply::Kind as Reply;
 use warren_proto::operate_0_4::request::Kind as Request;
@@ -29,6 +29,7 @@ use self::convert::Convert;
 use super::Call;
 use crate::cluster::requests::RequestError;
 use crate::context::Broker;
+use crate::messages::transfer::limit_error;
 
 /// Sends a request in the old encoding. Returns `None` if release 0.4.0 lacks the call.
 pub(super) async fn call<C: Call>(
@@ -49,6 +50,14 @@ pub(crate) async fn respond(broker: &Broker, payload: &Bytes) -> Option<Result<B
 
 fn encode_request(call: &dyn Any) -> Option<Bytes> {
     Some(wire::Request { kind: Some(request_of(call)?) }.encode_to_vec().into())
+}
+
+/// Release 0.4.0 does not know that `max-bytes` can stop a move, and its clients would repeat the request forever.
+fn reply_of<R: Convert<Reply> + 'static>(response: R) -> Result<Reply, CallError> {
+    match <dyn Any>::downcast_ref::<Moved>(&response).and_then(limit_error) {
+        Some(reason) => Err(CallError::Refused(reason)),
+        None => Ok(response.into_wire()),
+    }
 }
 
 fn encode_reply(reply: Option<Reply>) -> Bytes {
@@ -90,7 +99,8 @@ macro_rules! calls {
             let invalid = || CallError::NotUnderstood("invalid operator request".to_owned());
             Ok(match request {
                 $(Request::$variant(_) => {
-                    $call::from_wire(request).ok_or_else(invalid)?.run(broker).await.map(Convert::into_wire)
+                    let response = $call::from_wire(request).ok_or_else(invalid)?.run(broker).await;
+                    response.map(reply_of).transpose()?
                 })*
             })
         }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use warren_api::calls::*;
 use warren_proto::operate::OperatorRequest;
 use warren_proto::operate_0_4::{self as wire, Encoding as _};
+use warren_rpc::CallError;
 use warren_types::groups::{
     GROUP_KEY_MAX_BYTES, GroupInfo, GroupLimits, GroupList, GroupOrder, GroupOverrides, GroupQuery,
     GroupState, QueueControl, Rate, ScheduledAction,
@@ -16,7 +17,7 @@ use warren_types::history::{Actor, ClientConnection, Operation};
 use warren_types::tally::{Taken, Tally};
 use warren_types::{AMQPValue, ConnectionId, FieldTable, NodeId, QueueId, ShardId, UnixMillis};
 
-use super::{Convert, Reply, Request, decode_response, encode_reply, encode_request};
+use super::{Convert, Reply, Request, decode_response, encode_reply, encode_request, reply_of};
 use crate::operator::calls::{self, Call};
 
 const QUEUE: QueueId = QueueId(1);
@@ -175,6 +176,16 @@ fn calls_about_messages_round_trip() {
         let tally = taken.map(|taken| Tally { taken, stored: 3, dropped: 4 });
         let request = Release { queue: QUEUE, snapshot: 5, migration: 6, taken };
         round_trip(request, Released { snapshot: 7, holds: true, tally, ..Released::default() });
+    }
+}
+
+#[test]
+fn a_move_that_max_bytes_stops_at_its_first_message_is_refused() {
+    let stopped = Moved { next: Some(4), left: 1, reached_max_bytes: Some(9), ..Moved::default() };
+    let reason = "the next message would exceed vhost limit max-bytes (9)".to_owned();
+    assert_eq!(reply_of(stopped), Err(CallError::Refused(reason)));
+    for moved in [Moved { moved: 1, ..stopped }, Moved { reached_max_bytes: None, ..stopped }] {
+        assert!(matches!(reply_of(moved), Ok(Reply::Moved(_))), "{moved:?}");
     }
 }
 
