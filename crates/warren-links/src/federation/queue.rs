@@ -105,10 +105,9 @@ impl QueueRules<'_> {
         if self.consumer_cached_until.is_some_and(|until| Instant::now() < until) {
             return true;
         }
-        let connections = self.cluster.admin.all_connections(true).await;
+        let connections = self.cluster.admin.consuming_connections(&[queue.spec.id]).await;
         let mut consumers = connections
             .iter()
-            .filter(|connection| connection.vhost == vhost)
             .flat_map(|connection| &connection.open)
             .flat_map(|channel| &channel.consumers)
             .filter(|consumer| consumer.queue == name);
