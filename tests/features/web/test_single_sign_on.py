@@ -113,6 +113,8 @@ def test_login_refresh_and_logout(page, site, button):
     page.clock.install()
     page.goto(f"{site.ui}#/queues")
     sign_in(page, button, "alice")
+    # Unlike `goto`, a click does not wait for the page that it loads.
+    page.wait_for_url(f"{site.ui}**")
     # If the login fails, this shows the error of the UI or of the provider.
     expect(page.locator("body")).to_contain_text("Log out alice")
     expect(page.get_by_role("heading", level=1, name="Queues")).to_be_visible()
