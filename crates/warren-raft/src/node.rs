@@ -31,6 +31,7 @@ use crate::membership::bootstrap_promise;
 use crate::membership::evacuation_state::Evacuation;
 use crate::membership::failed_nodes;
 use crate::membership::minimum_format;
+use crate::membership::saved_queues;
 use crate::membership::tombstones::Tombstones;
 use crate::metadata::leader::MetadataLeader;
 use crate::metadata::lease::CATALOGUE_LEASE;
@@ -421,12 +422,18 @@ impl RaftNode {
     /// Whether a member may have saved messages of transient queues. That is assumed if it is unreachable.
     #[must_use]
     pub fn may_have_saved_messages(&self, node: NodeId) -> bool {
-        if node == self.shared.options.node {
-            return self.shared.has_saved_messages.load(Ordering::Acquire);
-        }
-        let table = self.shared.peers.table();
-        let known = table.get(&node).filter(|peer| peer.is_connected() || self.has_exited(node));
-        known.and_then(leader_claims::has_saved_messages).unwrap_or(true)
+        saved_queues::may_have_saved(&self.shared, node)
+    }
+
+    /// Makes the cluster keep this node's transient queues after their move, until its saved messages have returned.
+    /// Returns false if that was not committed in time.
+    pub async fn record_saved_queues(&self) -> bool {
+        saved_queues::record_own(&self.shared).await
+    }
+
+    /// Clears the records of [`Self::record_saved_queues`] that no longer matter.
+    pub async fn clear_saved_queues(&self) {
+        saved_queues::clear_outdated(&self.shared).await;
     }
 
     /// Whether a member is known to have saved messages of transient queues. During a stop, that is not known yet.

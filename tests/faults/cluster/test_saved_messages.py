@@ -54,6 +54,16 @@ def start(*nodes):
         node.wait_ready()
 
 
+def start_and_take_over(others):
+    """Starts all nodes but the host, and waits until they have given up on it."""
+    start(*others)
+    eventually(
+        lambda: any("recreating the transient queues" in node.log_path.read_text() for node in others),
+        "another node hosts the queues",
+        60,
+    )
+
+
 def test_saved_messages_return_unless_their_queue_was_purged_or_deleted(cluster):
     host, *others = cluster.nodes
     client = connect(host)
@@ -63,12 +73,7 @@ def test_saved_messages_return_unless_their_queue_was_purged_or_deleted(cluster)
     client.close()
     assert stat.S_IMODE(stop_last(host).stat().st_mode) == 0o600
 
-    start(*others)
-    eventually(
-        lambda: any("recreating the transient queues" in node.log_path.read_text() for node in others),
-        "another node hosts the queues",
-        60,
-    )
+    start_and_take_over(others)
     client = connect(others[0])
     client.call(1, "queue.purge", queue="purged")
     client.call(1, "queue.delete", queue="deleted")
@@ -172,6 +177,49 @@ def test_an_auto_delete_queue_without_consumers_outlasts_a_restart_of_all_nodes(
     client = connect(host)
     client.send(1, "queue.declare", queue="consumed", passive=True)
     client.expect("channel.close", 1, reply_code=404)
+
+
+@pytest.mark.parametrize("restarts_again", [False, True])
+def test_an_auto_delete_queue_waits_for_a_node_that_returns_late(cluster, restarts_again):
+    host, *others = cluster.nodes
+    client = connect(host)
+    fill(client, "jobs", BODIES, auto_delete=True)
+    client.close()
+    stop_last(host)
+    start_and_take_over(others)
+    if restarts_again:
+        for node in others:
+            node.kill()
+        start(*others)
+    start(host)
+    eventually(lambda: not saved_files(host), "the messages have returned")
+    assert take_all(host, "jobs") == [(body, False) for body in BODIES]
+
+
+def test_moved_queues_outlast_a_restart_without_the_node_that_has_their_messages(cluster):
+    host, *others = cluster.nodes
+    host.restart("--shutdown-timeout-ms", "10000")
+    client = connect(host)
+    fill(client, "plain", BODIES)
+    fill(client, "auto-delete", BODIES, auto_delete=True)
+    client.close()
+    # An unhealthy node takes the queues, but not their messages.
+    options = [node.options.copy() for node in others]
+    for node in others:
+        node.restart("--memory-high-watermark", "1MB")
+    eventually(
+        lambda: problems.listed(host).get("low_memory", {}).get("count") == 2, "both are low on memory", 60
+    )
+    assert host.stop() == 0
+    assert saved_files(host)
+    for node, original in zip(others, options, strict=True):
+        node.kill()
+        node.options = original
+    start(*others)
+    start(host)
+    eventually(lambda: not saved_files(host), "the messages have returned")
+    for queue in "plain", "auto-delete":
+        assert take_all(host, queue) == [(body, False) for body in BODIES]
 
 
 def test_saved_messages_that_no_healthy_node_can_take_are_kept_and_reported(cluster):

@@ -78,6 +78,10 @@ impl Broker {
         };
         if is_complete {
             self.raft().set_saved_messages(false);
+            // Otherwise the next start clears them.
+            if self.has_majority() {
+                let _late = tokio::time::timeout(STEP_TIMEOUT, self.raft().clear_saved_queues()).await;
+            }
         } else if unsaved.is_some() {
             warn!(
                 "discarding messages of transient queues, because they could be neither saved nor moved in time"
@@ -173,6 +177,10 @@ impl Broker {
 
     /// Moves the queues, and waits for the publishes that were routed to this node before that. Returns the revision.
     async fn move_in_catalogue(&self, to: NodeId) -> Option<u64> {
+        // The quorum may be gone by the time that this node knows whether it saves messages.
+        if !self.raft().record_saved_queues().await {
+            return None;
+        }
         let from = self.node();
         // A late command must not take the queues of this node's next run.
         let this_run = Precondition::Incarnation { node: from, incarnation: self.incarnation() };
@@ -300,7 +308,7 @@ impl Broker {
         let successor = self.successors().first().copied();
         let is_stop = matches!(departure, Departure::Stop(_));
         if !self.has_time(departure) || (is_stop && self.is_last_running()) {
-            // The cluster deletes the auto-delete queues that remain on a stopped node, so even an unhealthy host is better.
+            // Queues that remain on a stopped node are unavailable for a while, so even an unhealthy host is better.
             if is_stop
                 && !self.is_rid_of_queues()
                 && let Some(to) =

@@ -51,7 +51,7 @@ pub(super) enum Returned {
     Postponed,
 }
 
-/// Returns the messages that earlier runs have saved, and clears the records of purges.
+/// Returns the messages that earlier runs have saved, and clears the records of purges and moves.
 pub(super) async fn run(broker: Arc<Broker>) {
     while !broker.wait_until_announced().await {}
     loop {
@@ -65,6 +65,7 @@ pub(super) async fn run(broker: Arc<Broker>) {
         }
         if may_run() {
             broker.clear_recorded_purges().await;
+            broker.raft().clear_saved_queues().await;
         }
         for path in broker.corrupt_saved_files() {
             let file = path.clone();

@@ -15,6 +15,7 @@ use crate::election::leader_claims;
 use crate::membership::bootstrap;
 use crate::membership::controller::delete_auto_delete_queues;
 use crate::membership::minimum_format;
+use crate::membership::saved_queues;
 use crate::metadata::client;
 
 /// How long a starting node waits for its peers, so that it can record them as alive.
@@ -159,6 +160,7 @@ fn survivors(shared: &Shared, table: &BTreeMap<NodeId, PeerStatus>) -> Vec<(Node
     // Saved messages need their queues, so the runs that have ended count too.
     if shared.has_saved_messages.load(Ordering::Acquire)
         || connected.any(|(_, peer)| leader_claims::has_saved_messages(peer) == Some(true))
+        || saved_queues::saved_by_others(shared, shared.options.node).is_some()
     {
         alive.extend(shared.catalogue.read().nodes().map(|node| (node.id, node.incarnation)));
     }

@@ -28,6 +28,7 @@ use crate::membership::change::{self, DesiredMembers, members};
 use crate::membership::failed_nodes::failed_nodes;
 use crate::membership::rebalance::Rebalancer;
 use crate::membership::replica_removal;
+use crate::membership::saved_queues;
 use crate::metadata::leader::MetadataLeader;
 use crate::status;
 use crate::types::Member;
@@ -396,7 +397,16 @@ impl Controller {
         let commit = |host, command| leader.propose(vec![host, incarnation.clone()], command);
         // Only a primary deletes queues.
         let is_primary = shared.catalogue.read().role() == Role::Primary;
-        if (!is_primary || delete_auto_delete_queues(shared, from, commit).await)
+        // A node that stops last has no quorum to record its saved messages, and this node has not seen its gossip.
+        let may_have_saved = table.get(&from).and_then(leader_claims::has_saved_messages) != Some(false);
+        if is_primary && may_have_saved {
+            for command in saved_queues::record_commands(shared, from) {
+                if !leader.propose(vec![incarnation.clone()], command).await {
+                    return;
+                }
+            }
+        }
+        if (!is_primary || may_have_saved || delete_auto_delete_queues(shared, from, commit).await)
             && leader.propose(vec![incarnation.clone()], Command::MoveTransient { from, to }).await
         {
             tracing::warn!(from = %shared.peers.name_of(from), to = %shared.peers.name_of(to), "recreating the transient queues of a failed node; their messages are lost");
@@ -405,21 +415,24 @@ impl Controller {
     }
 }
 
-/// Deletes the transient auto-delete queues of a failed process. Their consumers were usually on the same
-/// node, so nothing else would delete them. Consumers elsewhere are cancelled, as in RabbitMQ. `commit` proposes a
-/// command with its precondition, and returns whether it was committed. Returns false if some queues may remain.
+/// Deletes the transient auto-delete queues of a failed process, unless they may have saved messages. Their consumers
+/// were usually on the same node, so nothing else would delete them. Consumers elsewhere are cancelled, as in RabbitMQ.
+/// `commit` proposes a command with its precondition, and returns whether it was committed. Returns false if some queues
+/// may remain.
 pub(super) async fn delete_auto_delete_queues<F: Future<Output = bool>>(
     shared: &Shared,
     node: NodeId,
     commit: impl Fn(Precondition, Command) -> F,
 ) -> bool {
+    let mut saved = saved_queues::saved_by_others(shared, node).unwrap_or_default();
+    if node == shared.options.node {
+        saved.extend(shared.options.saved_queues.iter().copied());
+    }
     let ended: Vec<QueueId> = {
         let catalogue = shared.catalogue.read();
         let hosted = catalogue.queues_of_node(node);
         let ended = hosted.filter(|spec| spec.auto_delete && spec.exclusive.is_none()).map(|spec| spec.id);
-        ended
-            .filter(|queue| node != shared.options.node || !shared.options.saved_queues.contains(queue))
-            .collect()
+        ended.filter(|queue| !saved.contains(queue)).collect()
     };
     for batch in ended.chunks(DELETIONS_MAX) {
         let deletions: Vec<F> = batch

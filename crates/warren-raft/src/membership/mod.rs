@@ -14,5 +14,6 @@ pub(crate) mod rebalance;
 pub(crate) mod rejoin;
 pub(crate) mod relocation;
 pub(crate) mod replica_removal;
+pub(crate) mod saved_queues;
 pub(crate) mod seeds;
 pub(crate) mod tombstones;
