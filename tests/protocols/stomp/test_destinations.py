@@ -149,3 +149,49 @@ def test_permissions_hold_for_queues_and_topics(connect, reader, queue):
         refused.send(command, id="1", destination=destination)
         assert refused.expect("ERROR")["message"] == "access_refused", destination
         refused.expect_closed()
+
+
+DURABLE = {"durable": "true", "auto_delete": "false"}
+
+
+@pytest.fixture
+def predictable(node):
+    """The queue of the durable subscription `d` to `/topic/a.*`, which `reader` may not read."""
+    name = "stomp-subscription-oskObA_QBGrDEp1Df0Yh0w"
+    yield name
+    http(node, "DELETE", f"/queues/%2F/{name}")
+
+
+def test_a_durable_subscription_refuses_a_queue_that_another_user_has_prepared(connect, reader, predictable):
+    connect(**reader).subscribe("1", "/topic/open.a", x_queue_name=predictable, **DURABLE)
+    subscriber = connect()
+    subscriber.send("SUBSCRIBE", id="d", destination="/topic/a.*", receipt="subscribed", **DURABLE)
+    assert "declared by another user" in subscriber.expect_error("access_refused")
+
+
+def test_another_user_cannot_use_a_subscriptions_queue_before_it_is_bound(connect, api, reader, predictable):
+    api("PUT", f"/queues/%2F/{predictable}", {"durable": True})
+    for destination in f"/amq/queue/{predictable}", "/topic/open.a":
+        refused = connect(**reader)
+        refused.send(
+            "SUBSCRIBE",
+            id="1",
+            destination=destination,
+            x_queue_name=predictable,
+            receipt="subscribed",
+            **DURABLE,
+        )
+        assert "declared by another user" in refused.expect_error("access_refused")
+
+
+@pytest.mark.parametrize("is_named", [False, True], ids=["generated", "named"])
+def test_users_with_the_topic_permission_share_a_durable_subscription(connect, reader, is_named):
+    headers = DURABLE | ({"x_queue_name": "stomp-subscription-shared"} if is_named else {})
+    first, second = connect(), connect(**reader)
+    first.subscribe("shared", "/topic/open.a", **headers)
+    first.call("DISCONNECT")
+    # A named queue can also get further destinations.
+    second.subscribe("shared", "/topic/open.*" if is_named else "/topic/open.a", **headers)
+    second.publish("/topic/open.a", b"x")
+    assert second.messages(1) == [b"x"]
+    second.call("UNSUBSCRIBE", id="shared", durable="true")

@@ -7,6 +7,8 @@ use warren_types::AmqpError;
 /// The name prefixes of the queues behind MQTT's and STOMP's subscriptions.
 const MQTT_QUEUES: &str = "mqtt-subscription-";
 const STOMP_QUEUES: &str = "stomp-subscription-";
+/// The length of the hash in a generated name of a STOMP subscription's queue: MD5 in Base64.
+const STOMP_HASH_LENGTH: usize = 22;
 
 /// Decides a check with the permissions of the internal user `user`.
 pub(super) fn check_internal(
@@ -78,6 +80,14 @@ pub(crate) fn subscription_checks(
     let bindings = spec.into_iter().flat_map(|spec| catalogue.bindings_of_queue(spec.id));
     let every_topic = is_mqtt.then(|| check(mqtt_exchange, "#")).flatten();
     bindings.filter_map(|binding| check(&binding.source, &binding.routing_key)).chain(every_topic).collect()
+}
+
+/// Returns whether a name has the form that STOMP generates. Clients also choose other names with that prefix.
+pub(crate) fn is_generated_stomp_queue(queue: &str) -> bool {
+    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    queue
+        .strip_prefix(STOMP_QUEUES)
+        .is_some_and(|hash| hash.len() == STOMP_HASH_LENGTH && hash.bytes().all(is_base64))
 }
 
 fn permission(access: Access) -> Permission {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use self::backoff::LoginBackoff;
-pub(crate) use self::checks::{resource_check, subscription_checks, topic_check};
+pub(crate) use self::checks::{is_generated_stomp_queue, resource_check, subscription_checks, topic_check};
 pub use self::delegation::{Delegation, Grant, Names};
 pub use self::explain::{CheckExplanation, CheckStep, Explanation};
 pub(crate) use self::gate::{Gate, RemoteDecisions};

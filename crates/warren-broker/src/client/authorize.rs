@@ -13,12 +13,15 @@ use warren_catalogue::{
     Access, Catalogue, ExchangeKind, Resource, check_exchange_deletable, check_not_default_exchange,
     check_queue_name, is_stream, no_exchange, no_queue,
 };
+use warren_proto::catalogue::BindingRecord;
 use warren_types::link::{BindingPath, LinkRequest};
 use warren_types::request::{Binding, REPLY_QUEUE, Request, is_reply_queue};
 use warren_types::{AmqpError, QueueSpec, ReplyCode};
 
 use super::caller::Caller;
-use crate::access::{Gate, Principal, resource_check, subscription_checks, topic_check};
+use crate::access::{
+    Gate, Principal, is_generated_stomp_queue, resource_check, subscription_checks, topic_check,
+};
 use crate::queues::internal::check_not_internal;
 
 impl Caller {
@@ -69,12 +72,16 @@ impl Caller {
                     "cannot bind or unbind to a volatile (direct reply-to) queue",
                 ))
             }
-            Request::QueueBind(binding) | Request::QueueUnbind(binding) => {
-                self.authorize_binding(binding).await
+            Request::QueueBind(binding) => {
+                self.authorize_binding(binding).await?;
+                self.require_declarer_unless_bound(&binding.queue, |bound| {
+                    bound.source == binding.exchange && bound.routing_key == binding.routing_key
+                })
             }
+            Request::QueueUnbind(binding) => self.authorize_binding(binding).await,
             Request::QueueDelete(delete) => self.require_messages(Access::Configure, &delete.queue).await,
             Request::QueuePurge(purge) => self.require_messages(Access::Read, &purge.queue).await,
-            Request::Consume(consume) => self.require_messages(Access::Read, &consume.queue).await,
+            Request::Consume(consume) => self.require_consume(&consume.queue).await,
             Request::Get(get) => self.require_get(&get.queue).await,
             Request::Link(request) => self.authorize_link(request, generated_name).await,
             // These requests act on consumers, deliveries and publishes that were authorized earlier.
@@ -101,7 +108,7 @@ impl Caller {
                 Ok(())
             }
             LinkRequest::Consume { consume, .. } if consume.queue == REPLY_QUEUE => self.require_vhost(),
-            LinkRequest::Consume { consume, .. } => self.require_messages(Access::Read, &consume.queue).await,
+            LinkRequest::Consume { consume, .. } => self.require_consume(&consume.queue).await,
             LinkRequest::DeclareTemporary(_) => {
                 self.require(Access::Configure, Resource::Queue(generated_name.unwrap_or_default())).await
             }
@@ -148,6 +155,37 @@ impl Caller {
         check_not_internal(&self.vhost, queue)?;
         self.decide_with_grants(&resource_check(&self.vhost, Access::Read, Resource::Queue(queue))).await?;
         self.require_topics_of(queue).await
+    }
+
+    async fn require_consume(&self, queue: &str) -> Result<(), AmqpError> {
+        // This check is first, so that the topic checks include the binding that it has found.
+        self.require_declarer_unless_bound(queue, |_| true)?;
+        self.require_messages(Access::Read, queue).await
+    }
+
+    /// Refuses another user's STOMP subscription queue, unless it has a binding that `is_wanted`.
+    ///
+    /// The name of a durable subscription's queue is predictable, and topic permissions protect the queue only once it
+    /// is bound. A consumer or a dead letter exchange that was set up earlier would get the subscriber's messages.
+    fn require_declarer_unless_bound(
+        &self,
+        queue: &str,
+        is_wanted: impl Fn(&BindingRecord) -> bool,
+    ) -> Result<(), AmqpError> {
+        if !is_generated_stomp_queue(queue) {
+            return Ok(());
+        }
+        let catalogue = self.broker.catalogue().read();
+        let Some(spec) = catalogue.queue(&self.vhost, queue) else { return Ok(()) };
+        let is_foreign = catalogue.declarer(&self.vhost, spec.id).is_some_and(|user| user != &*self.user);
+        if !is_foreign || catalogue.bindings_of_queue(spec.id).any(|bound| is_wanted(&bound)) {
+            return Ok(());
+        }
+        let text = format!(
+            "queue '{queue}' in vhost '{}' was declared by another user, and is not bound for this subscription",
+            self.vhost
+        );
+        Err(AmqpError::new(ReplyCode::AccessRefused, text))
     }
 
     /// Checks the permissions for taking a queue's messages, or for deciding what happens to them.
