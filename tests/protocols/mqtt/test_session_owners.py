@@ -132,6 +132,25 @@ def test_the_owner_resumes_without_a_revoked_filter(connect, name, user, allow):
     assert [one.payload for one in client.messages(2)] == [b"unacknowledged", b"forbidden"]
 
 
+@pytest.mark.parametrize("header", ["CC", "BCC"])
+def test_a_revoked_filter_gets_nothing_through_an_extra_routing_key(
+    connect, channel, name, user, allow, header
+):
+    login = user([name, f"{name}b"])
+    client = connect(name, **login, **PERSISTENT)
+    assert client.subscribe(f"{name}/#", f"{name}b/#", qos=1) == [1, 1]
+    client.disconnect()
+    allow(login, [name])
+    channel.publish(1, "amq.topic", f"{name}c.a", b"forbidden", headers={header: [f"{name}b.a"]})
+    queue = f"mqtt-subscription-{name}qos1"
+    eventually(lambda: channel.declare(1, queue, passive=True).message_count == 1, "it is queued")
+    connect().store(f"{name}/a", b"allowed")
+    client = connect(name, **login, **PERSISTENT)
+    assert client.message().payload == b"allowed"
+    allow(login, [name, f"{name}b"])
+    assert client.message().payload == b"forbidden"
+
+
 def test_a_revoked_filter_keeps_its_backlog_until_the_permission_returns(connect, channel, name, user, allow):
     login, publisher = user([name, f"{name}b"]), connect()
     client = connect(name, **login, **PERSISTENT)

@@ -116,7 +116,7 @@ impl Connection {
         if replay_filter.is_some() {
             self.count_replayed();
         }
-        if origin != Origin::Group && self.session.is_revoked(&received.topic) {
+        if queue_kind.is_some_and(|kind| self.session.is_revoked(kind, &received.topic, message)) {
             return self.withhold(&delivery, origin);
         }
         let is_superseded = received.retain
@@ -316,7 +316,13 @@ impl Connection {
                 || self.session.groups.values().any(|group| group.consumer == source.subscription);
             match prepared.origin {
                 Origin::Group if !is_member() => self.actions.push_back(Action::Requeue(source)),
-                Origin::Own(_) if self.session.is_revoked(&prepared.received.topic) => {
+                Origin::Own(kind)
+                    if self.session.is_revoked(
+                        kind,
+                        &prepared.received.topic,
+                        &prepared.delivery.message,
+                    ) =>
+                {
                     self.withhold(&prepared.delivery, prepared.origin);
                 }
                 Origin::Group | Origin::Own(_) => self.outbound.waiting.push_back(prepared),

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use warren_message::EXPIRATION_MAX_MS;
 use warren_types::request::{Binding, QueueDeclare};
-use warren_types::{AMQPValue, FieldTable, SubscriptionId};
+use warren_types::{AMQPValue, FieldTable, Message, SubscriptionId};
 
 use super::{AliasedBinding, Connection, StoredQueue};
 use crate::packet::Qos;
@@ -116,9 +116,17 @@ impl Session {
         self.subscriptions.get(filter).or_else(|| Some(&self.groups.get(filter)?.subscription)).copied()
     }
 
-    /// Returns whether a topic belongs to a revoked subscription, and to no other.
-    pub(super) fn is_revoked(&self, topic: &[u8]) -> bool {
-        self.revoked.keys().any(|filter| topic::matches(filter.as_bytes(), topic))
+    /// Returns whether a message in one of the session's queues may belong to a revoked subscription, and its topic
+    /// belongs to no other.
+    ///
+    /// A `CC` or `BCC` key can match a binding whatever the topic is, and `BCC` leaves no trace in the message. Only a
+    /// message from the default exchange has certainly not used a revoked binding of its queue.
+    pub(super) fn is_revoked(&self, kind: SessionQueueKind, topic: &[u8], message: &Message) -> bool {
+        let may_have_routed = |(filter, subscription): (&String, &Subscription)| {
+            topic::matches(filter.as_bytes(), topic)
+                || (SessionQueueKind::of(subscription.options.qos) == kind && !message.exchange.is_empty())
+        };
+        self.revoked.iter().any(may_have_routed)
             && topic::valid_name(topic)
                 .is_none_or(|topic| self.subscriptions.matching(topic).next().is_none())
     }
