@@ -291,16 +291,38 @@ class MqttShared(Mqtt):
 
 class MqttWill(Mqtt):
     rights = ("vhost",)
+    will: tuple[object, ...] = ("will", b"gone", 1, 0)
 
     def start(self):
         self.admin.declare(1, "wills", durable=True)
         self.admin.call(1, "queue.bind", queue="wills", exchange="amq.topic", routing_key="will")
-        super().start(will=("will", b"gone", 1, 0))
+        super().start(will=self.will)
 
     def await_end(self, right):
         super().await_end(right)
         # A client's earlier will is published or dropped before its next CONNACK.
         self.connect("guest", "guest").disconnect()
+        assert not self.admin.get(1, "wills", True)
+
+
+class MqttDelayedWill(MqttWill):
+    """The client has gone, and its will waits for its delay."""
+
+    expiry_s, will = 3600, (*MqttWill.will, {"will_delay": 3600})
+
+    def is_waiting(self) -> bool:
+        return bool(http(self.node, "GET", f"/queues/{self.vhost}/mqtt-will-c")[0] == 200)
+
+    def start(self):
+        super().start()
+        self.client.abort()
+        eventually(self.is_waiting, "the will waits", TIMEOUT_S)
+
+    def assert_running(self):
+        assert self.is_waiting()
+
+    def await_end(self, _):
+        eventually(lambda: not self.is_waiting(), "the will is cancelled", TIMEOUT_S, every_s=0.5)
         assert not self.admin.get(1, "wills", True)
 
 
@@ -467,6 +489,9 @@ CONTROLS = [
     for one in ONE_OF_EACH_KIND
     for control in backend.controls
 ]
+# The will of a user with internal permissions is checked when it is due.
+REVOCATIONS += [Case(backend, MqttDelayedWill, "vhost") for backend in (Http, Ldap)]
+CONTROLS += [Case(backend, MqttDelayedWill, "outage") for backend in (Http, Ldap)]
 
 
 def put(node, path, body):

@@ -112,7 +112,7 @@ impl Authorizer {
     }
 
     /// Returns the needs that are refused for longer than the grace period, in their order. Cancel safe.
-    pub(super) async fn find_revoked<K>(&self, needs: Vec<(K, Need)>) -> Vec<(K, AmqpError)> {
+    pub async fn find_revoked<K>(&self, needs: Vec<(K, Need)>) -> Vec<(K, AmqpError)> {
         let needs: Vec<_> = {
             let catalogue = self.0.broker.catalogue().read();
             needs.into_iter().map(|(key, need)| (key, self.checks(&catalogue, &need))).collect()

@@ -111,10 +111,7 @@ impl SessionAccess {
         &self,
         will: &StoredWill,
     ) -> impl Future<Output = Result<(), AmqpError>> + Send + use<> {
-        let need = (will.user != self.authorizer.principal().name()).then(|| Need::Publish {
-            exchange: will.message.exchange.to_string_lossy().into_owned(),
-            key: will.message.routing_key.to_string_lossy().into_owned(),
-        });
+        let need = (will.user != self.authorizer.principal().name()).then(|| need_of_will(will));
         let access = self.clone();
         async move { access.require_as_other_user(Vec::from_iter(need)).await }
     }
@@ -276,6 +273,14 @@ impl LoggedIn {
 fn needs_of(binding: &Binding) -> [Need; 2] {
     let subscribe = Need::Subscribe { exchange: binding.exchange.clone(), key: binding.routing_key.clone() };
     [Need::Consume(binding.queue.clone()), subscribe]
+}
+
+/// Returns the permission for publishing a will.
+pub(super) fn need_of_will(will: &StoredWill) -> Need {
+    Need::Publish {
+        exchange: will.message.exchange.to_string_lossy().into_owned(),
+        key: will.message.routing_key.to_string_lossy().into_owned(),
+    }
 }
 
 /// The client sees "server unavailable", and retries.

@@ -17,6 +17,7 @@ use warren_types::table::integer;
 use warren_types::{AmqpError, Message, ReplyCode};
 
 use super::LoggedIn;
+use super::access::need_of_will;
 use crate::mqtt::settings::Settings;
 use crate::mqtt::shared_subscriptions::has_persistent_member;
 use crate::mqtt::wills::Successor;
@@ -117,6 +118,7 @@ impl LoggedIn {
                 let Some(OwnWill { number, will, .. }) = own else { return respond(Ok(Response::Done)) };
                 let is_rechecked = delay_s.is_some() && self.channel.principal().has_remote_rules();
                 let recheck = is_rechecked.then(|| self.channel.authorize_publish(&will.message));
+                let watch = is_rechecked.then(|| (self.channel.authorizer(), need_of_will(&will)));
                 self.finish(tag, async move {
                     let is_revoked = match recheck {
                         Some(recheck) => recheck.await.is_err_and(|error| !is_backend_fault(&error)),
@@ -124,6 +126,9 @@ impl LoggedIn {
                     };
                     let delay_s = delay_s.filter(|_| !is_revoked);
                     store.end_will(number, Arc::unwrap_or_clone(will), delay_s).await;
+                    if let Some((authorizer, publish)) = watch {
+                        store.watch_delayed_will(&id, authorizer, publish);
+                    }
                     Ok(())
                 });
             }

@@ -13,7 +13,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
-use tracing::warn;
+use tracing::{info, warn};
+use warren_broker::client::{Authorizer, Need};
 use warren_broker::{Broker, Journals};
 use warren_mqtt::stored::names;
 use warren_mqtt::stored::will::StoredWill;
@@ -43,6 +44,8 @@ const FOLLOWER_DELAY_MS: u64 = 15_000;
 const LOST_AFTER_MS: u64 = 15_000;
 /// The delay before a failed timer job is retried.
 const RETRY_MS: u64 = 3000;
+/// The interval between the checks of a delayed will at a backend's server.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 const JOBS_MAX: usize = 256;
 
 fn argument(queue: &QueueSpec, name: &str) -> Option<u64> {
@@ -105,6 +108,31 @@ impl Store {
                 due = deadline_after(2 * started.elapsed() + RETRY_DELAY);
             }
         }
+    }
+
+    /// Cancels a client's delayed will if a backend's server revokes `publish` during the delay. Only this node has
+    /// the client's login, so the node that fires the timer cannot check it.
+    pub(in crate::mqtt) fn watch_delayed_will(
+        self: &Arc<Self>,
+        client_id: &str,
+        authorizer: Authorizer,
+        publish: Need,
+    ) {
+        let Ok(timer) = self.journals.find(&format!("{}{client_id}", names::DELAYED_WILL)) else { return };
+        let store = Arc::clone(self);
+        self.journals.broker().spawn_serving(async move {
+            while store.journals.find(&timer.name).is_ok_and(|found| found.id == timer.id) {
+                let needs = vec![((), Need::Vhost), ((), publish.clone())];
+                let revoked = Box::pin(authorizer.find_revoked(needs)).await.pop();
+                if let Some(((), error)) = revoked {
+                    info!(queue = %timer.name, error = error.text, "cancelling a will whose permission was revoked");
+                    if let Err(error) = store.finish_timer(&timer, false).await {
+                        warn!(queue = %timer.name, error = error.text, "failed to cancel will; retrying");
+                    }
+                }
+                sleep(RECHECK_INTERVAL).await;
+            }
+        });
     }
 
     /// Schedules a session to expire after `after_s` seconds, or never if that is `None`. `shortest_ms` is
