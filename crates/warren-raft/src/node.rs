@@ -437,16 +437,17 @@ impl RaftNode {
     }
 
     /// Whether a member is known to have saved messages of transient queues. During a stop, that is not known yet.
+    /// For a member that this node has never heard from, the catalogue's record decides.
     #[must_use]
     pub fn has_saved_messages(&self, node: NodeId) -> bool {
         if node == self.shared.options.node {
             return self.may_have_saved_messages(node) && !self.shared.stopping.load(Ordering::Acquire);
         }
-        let table = self.shared.peers.table();
-        table.get(&node).is_some_and(|peer| {
-            leader_claims::has_saved_messages(peer) == Some(true)
-                && (leader_claims::has_exited(peer) || !leader_claims::is_stopping(peer))
-        })
+        let gossiped = self.shared.peers.table().get(&node).and_then(|peer| {
+            let is_final = leader_claims::has_exited(peer) || !leader_claims::is_stopping(peer);
+            Some(leader_claims::has_saved_messages(peer)? && is_final)
+        });
+        gossiped.unwrap_or_else(|| saved_queues::is_recorded(&self.shared, node))
     }
 
     /// Whether a peer has announced that it is shutting down or cannot serve. Maintenance mode does not count.

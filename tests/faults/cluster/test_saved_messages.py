@@ -216,6 +216,8 @@ def test_moved_queues_outlast_a_restart_without_the_node_that_has_their_messages
         node.kill()
         node.options = original
     start(*others)
+    status, output = others[0].ask("nodes", "remove", host.name, "--wait", "0")
+    assert status != 0 and "--force" in output, output
     start(host)
     eventually(lambda: not saved_files(host), "the messages have returned")
     for queue in "plain", "auto-delete":

@@ -66,16 +66,17 @@ pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
                 metadata_voter: voters.contains(&node.id),
                 replicas: held(node.id).count(),
                 moving: moving(node),
-                // A running node returns them before its removal ends.
-                has_saved_messages: broker.raft().has_saved_messages(node.id)
-                    && !(node.duty == Duty::Leaving && broker.is_reachable(node.id)),
+                has_saved_messages: false,
                 alarms: troubles::conditions_of(broker, &broker.alarms, node.id).into(),
                 troubles: Vec::new(),
             })
             .collect::<Vec<_>>()
     };
-    // `troubles::of_node` locks the catalogue, so it must be called after the lock above is released.
+    // These calls lock the catalogue, so they must come after the lock above is released.
     for node in &mut nodes {
+        // A running node returns its saved messages before its removal ends.
+        let is_returning = node.running && node.duty == Duty::Leaving.as_str();
+        node.has_saved_messages = broker.raft().has_saved_messages(node.id) && !is_returning;
         node.troubles = troubles::of_node(broker, &broker.alarms, node.id);
     }
     nodes

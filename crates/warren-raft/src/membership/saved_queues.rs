@@ -72,6 +72,11 @@ pub(crate) fn may_have_saved(shared: &Shared, node: NodeId) -> bool {
     known.and_then(leader_claims::has_saved_messages).unwrap_or(true)
 }
 
+/// Whether the catalogue records that a node may have saved messages.
+pub(crate) fn is_recorded(shared: &Shared, node: NodeId) -> bool {
+    records(shared).iter().any(|record| record.node == node)
+}
+
 /// Returns the auto-delete queues that a member other than `host` may have saved messages of, or `None` if no such member
 /// may have saved messages of any queue that has moved.
 pub(super) fn saved_by_others(shared: &Shared, host: NodeId) -> Option<BTreeSet<QueueId>> {
