@@ -35,6 +35,7 @@ const RESPONSE: Context = Context::new("operator response", MAX_ITEMS);
 
 /// A request that one node sends to another.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "a request is encoded at once, and never stored")]
 pub enum OperatorRequest {
     /// Count client connections and channels, to enforce limits.
     Count {
