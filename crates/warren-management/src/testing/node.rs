@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Runtime};
 use warren_broker::{BrokerConfig, MemoryWatermark, Node};
 use warren_config::GatewayConfig;
 use warren_gateway::Gateway;
@@ -21,8 +21,9 @@ pub(crate) const SHOVEL: &str = r#"{"value":{"src-uri":"amqp://","dest-uri":"amq
 
 /// A running node with its HTTP API.
 pub(crate) struct TestNode {
-    /// `None` only while the node is being dropped.
-    node: Option<Node>,
+    /// The runtime stands in for the process, whose exit ends a stopped node's connections to its peers. This is `None`
+    /// only while the node is being dropped.
+    running: Option<(Node, Runtime)>,
     pub(crate) management: Management,
     amqp: SocketAddr,
     _port: TcpSocket,
@@ -138,7 +139,8 @@ impl TestNode {
             ..BrokerConfig::default()
         };
         configure(&mut config);
-        let node = Node::start(config).await.unwrap();
+        let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        let node = runtime.spawn(Node::start(config)).await.unwrap().unwrap();
         let gateway = GatewayConfig { amqp_listen: vec![(LOOPBACK, 0).into()], ..GatewayConfig::default() };
         let (listeners, ..) = Gateway::open(gateway).unwrap().serve(&node.admission());
         let management = Management {
@@ -149,7 +151,8 @@ impl TestNode {
         // The API only reports these addresses.
         management.add_listener("amqp", (LOOPBACK, 5672).into(), None);
         management.add_listener("http", (LOOPBACK, 15672).into(), None);
-        Self { node: Some(node), management, amqp: listeners[0].address, _port: port, _directory: directory }
+        let (running, amqp) = (Some((node, runtime)), listeners[0].address);
+        Self { running, management, amqp, _port: port, _directory: directory }
     }
 
     async fn wait_until_ready(&self) {
@@ -191,7 +194,7 @@ impl TestNode {
     }
 
     pub(crate) fn node(&self) -> &Node {
-        self.node.as_ref().unwrap()
+        &self.running.as_ref().unwrap().0
     }
 
     /// Returns a client on loopback without credentials.
@@ -247,10 +250,11 @@ impl TestNode {
 
 impl Drop for TestNode {
     fn drop(&mut self) {
-        let Some(node) = self.node.take() else { return };
+        let Some((node, runtime)) = self.running.take() else { return };
         // The store must be closed before its directory is deleted.
         let stop = async { tokio::time::timeout(TIMEOUT, node.stop()).await };
-        let stopped = tokio::task::block_in_place(|| Handle::current().block_on(stop));
+        let stopped = tokio::task::block_in_place(|| runtime.block_on(stop));
+        runtime.shutdown_background();
         assert!(stopped.is_ok() || std::thread::panicking(), "the node did not stop");
     }
 }

@@ -49,7 +49,10 @@ async fn logins_are_counted_by_protocol_and_by_source_until_reset() {
 async fn internal_parameters_cannot_be_changed() {
     let node = TestNode::start().await;
     let client = node.client("guest");
-    let path = "/api/global-parameters/internal_cluster_id";
+    let (name, value) = ("internal_example".to_owned(), "1".to_owned());
+    let record = warren_broker::admin::ParameterRecord { vhost: None, component: String::new(), name, value };
+    node.node().admin().set_parameter(record).await.unwrap();
+    let path = "/api/global-parameters/internal_example";
     for (method, body) in [("PUT", r#"{"value":"y"}"#), ("DELETE", "")] {
         let refused = client.send(method, path, body).await;
         assert_eq!(refused.status, 400, "{method}");
