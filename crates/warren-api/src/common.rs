@@ -12,6 +12,8 @@ objects! {
         pub error: String,
         /// A message, or a list of strings such as `["not_boolean", "maybe"]`.
         pub reason: Value,
+        /// The new plan, if the error is `plan_changed`.
+        pub preview?: crate::Preview,
     }
 
     /// One page of a list.

@@ -7,13 +7,24 @@ use serde_json::Value;
 use crate::alterations::OldDeclaration;
 
 objects! {
-    /// The effect of a change on queues.
+    /// The plan of a change: what it selects, overwrites and loses, and its effect on queues.
+    #[derive(PartialEq, Eq)]
     pub struct Preview {
+        /// An opaque token. With the query parameter `plan` set to it, the change runs only if this plan still holds.
+        pub plan: String,
+        /// Number of objects or messages that the change selects.
+        pub selected_count: u64,
+        /// The first 20 of them, or a description of the selection.
+        pub selected: Vec<String>,
+        /// Sentences about what the change replaces.
+        pub overwrites: Vec<String>,
+        /// Sentences about the messages, access or redundancy that the change removes. `warnings` repeats them.
+        pub losses: Vec<String>,
         /// Number of queues that are created, changed or deleted.
         pub queue_count: u64,
         /// The affected queues, grouped by their change. At most 100 groups are listed.
         pub groups: Vec<PreviewGroup>,
-        /// Whether the change removes messages or history entries, or may do so. It is also true if a leader did not
+        /// Whether the change has losses, such as messages or history entries. It is also true if a leader did not
         /// report the counts of a queue that is at risk.
         pub removes_data: bool,
         /// Number of messages that are known to be removed. For a limit in bytes, it is an estimate.
@@ -25,6 +36,7 @@ objects! {
     }
 
     /// Queues of one virtual host that change in the same way.
+    #[derive(PartialEq, Eq)]
     pub struct PreviewGroup {
         /// The virtual host.
         pub vhost: String,
@@ -41,6 +53,7 @@ objects! {
     }
 
     /// A queue's switch from one policy to another.
+    #[derive(PartialEq, Eq)]
     pub struct PolicyChange {
         /// Whether these are operator policies.
         pub operator: bool,
@@ -53,6 +66,7 @@ objects! {
     }
 
     /// The old and the new value of an effective setting.
+    #[derive(PartialEq, Eq)]
     pub struct SettingChange {
         /// The policy key, or else the argument's name without `x-`.
         pub name: String,

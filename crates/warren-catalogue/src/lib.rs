@@ -16,6 +16,7 @@ pub mod backtracking;
 mod binding_key;
 mod declarers;
 mod deduplication;
+mod definition_digest;
 mod deleted;
 mod desired;
 mod draft;

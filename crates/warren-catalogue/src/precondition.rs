@@ -1,7 +1,7 @@
 //! Checks the facts that the cluster's own decisions are based on. A command can be delayed for any length of time, so
 //! the check that counts is the one when it is applied.
 
-use warren_proto::catalogue::{Command, Precondition};
+use warren_proto::catalogue::{Command, Precondition, Subject};
 use warren_types::{AmqpError, NodeId, QueueHost, QueueId, ReplyCode};
 
 use crate::names::amqp_error;
@@ -69,6 +69,12 @@ impl Catalogue {
         Precondition::Parameters { digest: hasher.finalize() }
     }
 
+    /// Returns the precondition that a subject's definitions do not change.
+    #[must_use]
+    pub fn same_definition(&self, subject: Subject) -> Precondition {
+        Precondition::Definition { digest: self.definition_digest(&subject), subject }
+    }
+
     fn holds(&self, precondition: &Precondition) -> bool {
         match precondition {
             // A deleted queue has not moved, so a retry of its deletion succeeds.
@@ -81,6 +87,7 @@ impl Catalogue {
             Precondition::Duty { node, duty } => self.node(*node).is_some_and(|node| node.duty == *duty),
             Precondition::Placement(record) => self.shard(record.shard) == Some(record),
             Precondition::Parameters { .. } => self.same_parameters() == *precondition,
+            Precondition::Definition { subject, digest } => self.definition_digest(subject) == *digest,
         }
     }
 }

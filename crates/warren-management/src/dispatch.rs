@@ -243,10 +243,14 @@ impl Call<'_> {
         if !matches!(route.effect, Effect::Read | Effect::AuditedRead | Effect::Operational) {
             require_primary(admin)?;
         }
+        if !route.is_planned && route.effect != Effect::Read && query.iter().any(|(name, _)| name == "plan") {
+            return Err(ApiError::BadRequest("this route takes no plan".to_owned()));
+        }
         let list = ListQuery::read(query)?;
         let request = ApiRequest {
             admin,
             caller,
+            route: Some((route, params)),
             query,
             body: object,
             listeners: &management.listeners(),

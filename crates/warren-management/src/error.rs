@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use serde_json::Value;
+use warren_api::Preview;
 use warren_broker::admin::AdminError;
 use warren_types::ReplyCode;
 
@@ -39,6 +40,8 @@ pub(crate) enum ApiError {
     Disallowed(String),
     /// 409: the object is in use.
     Conflict(String),
+    /// 409 with the new plan: the plan of the request's token no longer holds.
+    PlanChanged(Box<Preview>),
     /// 412: the object is protected from deletion.
     PreconditionFailed(String),
     /// 408: reading the body timed out.
@@ -62,7 +65,7 @@ impl ApiError {
             Self::ObjectNotFound | Self::ParentNotFound(_) => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed(_) | Self::Disallowed(_) => StatusCode::METHOD_NOT_ALLOWED,
             Self::NotAcceptable => StatusCode::NOT_ACCEPTABLE,
-            Self::Conflict(_) => StatusCode::CONFLICT,
+            Self::Conflict(_) | Self::PlanChanged(_) => StatusCode::CONFLICT,
             Self::PreconditionFailed(_) => StatusCode::PRECONDITION_FAILED,
             Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
             Self::TooManyRequests(_) => StatusCode::TOO_MANY_REQUESTS,
@@ -85,6 +88,9 @@ impl ApiError {
             Self::ParentNotFound(reason) => ("not_found", reason.as_str()),
             Self::Disallowed(reason) => ("method_not_allowed", reason.as_str()),
             Self::Conflict(reason) => ("conflict", reason.as_str()),
+            Self::PlanChanged(_) => {
+                ("plan_changed", "the plan has changed since its preview; nothing was done")
+            }
             Self::PreconditionFailed(reason) => ("precondition_failed", reason.as_str()),
             Self::BodyTimeout => ("request_timeout", "timed out reading the request body"),
             Self::TooManyRequests(reason) => ("too_many_requests", reason.as_str()),

@@ -56,6 +56,7 @@ const FILES: &[File] = files! {
     "ui/dialog.js"
     "ui/finder.js"
     "ui/parts.js"
+    "ui/plan.js"
     "ui/plot.js"
     "ui/table.js"
     "vendor/lit-html/LICENSE"

@@ -28,6 +28,8 @@ const PATH_MAX_BYTES: usize = 4096;
 const WILDCARD: &str = "*";
 /// Placeholders that hold an exchange name. In a path, the default exchange is written as `amq.default`.
 const EXCHANGE_PLACEHOLDERS: [&str; 3] = ["exchange", "source", "destination"];
+/// The previews of `/api/X` and `/api/warren/X` are below this path.
+const PREVIEW_PREFIX: &str = "/api/warren/preview/";
 
 /// The routes of one kind of listener, in sections.
 pub(crate) struct RouteTable(&'static [&'static [Route]]);
@@ -42,6 +44,8 @@ pub(crate) struct Route {
     pub(crate) requirements: &'static [Requirement],
     pub(crate) body: BodyKind,
     pub(crate) effect: Effect,
+    /// Whether the route has a preview, and takes that preview's token.
+    pub(crate) is_planned: bool,
     pub(crate) handler: Handler,
     pub(crate) description: Description,
 }
@@ -161,6 +165,18 @@ impl Route {
         matches!(self.handler, Handler::Api(_)) && !self.patterns.iter().all(is_independent)
     }
 
+    /// Returns whether the route shows the plan of another route.
+    pub(crate) fn is_preview(&self) -> bool {
+        self.patterns.iter().all(|pattern| pattern.starts_with(PREVIEW_PREFIX))
+    }
+
+    /// Returns the part of the first pattern that a planned route shares with its preview.
+    pub(crate) fn plan_path(&self) -> &'static str {
+        let pattern = self.patterns.first().copied().unwrap_or_default();
+        let prefixes = [PREVIEW_PREFIX, "/api/warren/", "/api/"];
+        prefixes.into_iter().find_map(|prefix| pattern.strip_prefix(prefix)).unwrap_or(pattern)
+    }
+
     fn accepts(&self, method: &str) -> bool {
         let answers_head = matches!(self.handler, Handler::Api(_) | Handler::Probe(_) | Handler::Metrics(_));
         self.methods.contains(&if method == "HEAD" && answers_head { "GET" } else { method })
@@ -170,6 +186,10 @@ impl Route {
 impl Params {
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(placeholder, _)| *placeholder == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(crate) fn values(&self) -> Vec<&str> {
+        self.0.iter().map(|(_, value)| value.as_str()).collect()
     }
 
     /// Returns the value of a placeholder.

@@ -13,6 +13,7 @@ mod precondition;
 mod seen;
 mod shared_tables;
 mod snapshot;
+mod subject;
 mod topology;
 mod wire;
 
@@ -31,6 +32,7 @@ pub use precondition::Precondition;
 pub use seen::SeenQueues;
 pub use shared_tables::SharedTables;
 pub use snapshot::{ClusterRecord, NodeState, Snapshot, VhostSnapshot};
+pub use subject::Subject;
 pub use topology::EncodedTopology;
 
 /// One Raft entry of the metadata group. Commands are idempotent, so a proposer that does not know the

@@ -5,6 +5,8 @@
 pub enum Feature {
     /// Keeping a message that cannot be delivered or forwarded in its queue's history.
     Parking,
+    /// Preconditions on the definitions that an operator's plan depends on.
+    Plans,
     /// A durable queue for a shovel from an exchange, and a stored count for `src-delete-after`.
     ShovelQueues,
     /// Routing a delayed message that matches nothing yet when it is due.
@@ -32,6 +34,7 @@ impl Feature {
     pub const fn log_format(self) -> u32 {
         match self {
             Self::Parking
+            | Self::Plans
             | Self::ShovelQueues
             | Self::LateRouting
             | Self::UnlimitedSessions

@@ -6,6 +6,7 @@ mod client_gate;
 pub(crate) mod decisions;
 mod names;
 pub(crate) mod pairing;
+pub(crate) mod pins;
 pub(crate) mod requests;
 pub(crate) mod serving_period;
 pub(crate) mod stall_detector;

@@ -295,8 +295,7 @@ impl Broker {
         if let Command::DeleteQueue { queue, deletion: deletion @ None } = &mut command {
             *deletion = self.deletion(*queue, ParkedMessages::Remove).await;
         }
-        let command = self.catalogue().read().conditional(preconditions, command)?;
-        self.propose(command).await
+        self.propose_if(preconditions, command).await
     }
 
     /// Returns what the catalogue must keep of a queue that is about to be deleted.

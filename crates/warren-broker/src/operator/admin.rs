@@ -26,7 +26,7 @@ pub use warren_catalogue::is_stream;
 pub use warren_catalogue::{Alteration, OLD_DECLARATIONS_MAX};
 pub use warren_catalogue::{Pattern, RESTORED_AS, SHARD_COUNT_MAX, desired_arguments};
 pub use warren_message::to_table as properties_table;
-pub use warren_proto::catalogue::{AlterQueue, OldDeclaration};
+pub use warren_proto::catalogue::{AlterQueue, OldDeclaration, Subject};
 pub use warren_proto::operate::UnshippedMessage;
 pub use warren_proto::session::{Detail, QueueCounters};
 pub use warren_proto::stream::{
@@ -71,7 +71,7 @@ pub use self::settings::{
     VhostMetadata,
 };
 pub use self::standby::{PairingOptions, Promotion, Role, Stage, StandbyPeer, StandbyStatus, Verification};
-pub use super::{CatalogueReader, Operator};
+pub use super::{CatalogueReader, Operator, Pinned};
 pub use crate::client::streams::super_streams::SuperStreamError;
 pub use crate::context::FindingReporter;
 pub use crate::context::memory_account::MemoryHolder;

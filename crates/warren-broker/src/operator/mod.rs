@@ -22,6 +22,7 @@ pub(crate) mod membership;
 mod messages;
 pub(crate) mod node_requests;
 mod passwords;
+mod plans;
 mod preview;
 mod reader;
 pub(crate) mod readiness;
@@ -39,6 +40,7 @@ mod undelete;
 mod unshipped;
 
 pub use backlog::{BacklogQueue, LinkedQueue, Put};
+pub use plans::Pinned;
 pub use reader::CatalogueReader;
 
 use std::sync::Arc;

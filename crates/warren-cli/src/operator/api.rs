@@ -15,6 +15,7 @@ use warren_api::HealthCheck;
 pub(crate) use warren_types::uri::escape as encode;
 
 pub(crate) use super::failure::Failure;
+use super::plan_text::render;
 use super::readable::object_at;
 use super::socket::Socket;
 
@@ -335,6 +336,10 @@ impl Response {
                 Err(Failure::AccessDenied(object.unwrap_or_else(|| reason(""))))
             }
             401 | 403 => Err(Failure::AccessDenied(reason("login failed"))),
+            409 if self.body.get("error").is_some_and(|error| error == "plan_changed") => {
+                let plan = render(&decode(self.body.get("preview").cloned().unwrap_or_default())?);
+                Err(Failure::Failed(format!("{}. The new plan:\n{}", reason(""), plan.trim_end())))
+            }
             404 => Err(Failure::NotFound { path: path.to_owned(), reason: reason("") }),
             status => Err(Failure::Refused { status, reason: reason("the request failed") }),
         }

@@ -26,6 +26,8 @@ mod messages;
 mod migrate;
 mod nodes;
 mod passwords;
+pub(crate) mod plan;
+mod plan_text;
 pub(crate) mod preview;
 mod queue_target;
 mod queues;

@@ -6,10 +6,12 @@ import { parseResponse, stringify } from "./json.js";
 /** An error response. It does not extend `Error`, whose `name` would make it look like a queue. */
 export class ApiError {
   /** @param {number} status
-   * @param {string} message */
-  constructor(status, message) {
+   * @param {string} message
+   * @param {any} [preview] the new plan, if the request's plan has changed */
+  constructor(status, message, preview) {
     this.status = status;
     this.message = message;
+    this.preview = preview;
   }
 }
 
@@ -46,8 +48,8 @@ export const HEADERS = { "x-warren-pages": "1" };
 async function apiError(response) {
   const text = await response.text();
   try {
-    const { error, reason } = JSON.parse(text);
-    return { code: String(error), apiError: new ApiError(response.status, [reason].flat().join(": ")) };
+    const { error, reason, preview } = JSON.parse(text);
+    return { code: String(error), apiError: new ApiError(response.status, [reason].flat().join(": "), preview) };
   } catch {
     return { code: "", apiError: new ApiError(response.status, response.statusText || `status ${response.status}`) };
   }

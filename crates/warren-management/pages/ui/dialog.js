@@ -9,7 +9,9 @@ import { ApiError } from "../core/api.js";
 /**
  * @typedef {object} DialogOptions
  * @property {string} title
- * @property {object | ((values: Values, refresh: () => void) => unknown)} [body] the fields, and a preview of their effect
+ * @property {object | ((values: Values, refresh: () => void) => unknown)} [body] the fields
+ * @property {(values: Values, refresh: () => void) => unknown} [summary] their effect, which stays in view while they scroll
+ * @property {() => boolean} [ignoresEnter] whether only the button itself submits the form
  * @property {string} action the label of the submit button
  * @property {boolean} [danger] whether the action is irreversible
  * @property {string} [confirmation] text that the user must type to confirm
@@ -25,7 +27,7 @@ export const valuesOf = (form) => Object.fromEntries([...new FormData(form)].map
 /** Shows a dialog and runs its action. An error is shown in the dialog, which keeps the user's input.
  * @param {DialogOptions} question
  * @returns {Promise<boolean>} whether the action succeeded */
-export function openDialog({ title, body = [], action, danger = false, confirmation = "", isReady = () => true, run, done = "" }) {
+export function openDialog({ title, body = [], summary, ignoresEnter = () => false, action, danger = false, confirmation = "", isReady = () => true, run, done = "" }) {
   const dialog = document.createElement("dialog");
   document.body.append(dialog);
   return new Promise((resolve) => {
@@ -49,14 +51,19 @@ export function openDialog({ title, body = [], action, danger = false, confirmat
       isBusy = false;
       draw();
     };
+    /** @param {KeyboardEvent} event */
+    const checkEnter = (event) => {
+      if (event.key === "Enter" && event.target instanceof HTMLInputElement && event.target.name !== "confirmation" && ignoresEnter()) event.preventDefault();
+    };
     const draw = () => {
       const form = dialog.querySelector("form");
       const values = form ? valuesOf(form) : {};
       const isConfirmed = confirmation === "" || values.confirmation === confirmation;
       render(
-        html`<form @submit=${submit} @input=${draw}>
+        html`<form @submit=${submit} @input=${draw} @keydown=${checkEnter} class=${summary ? "planned" : nothing}>
           <h2>${title}</h2>
           <div class="fields">${typeof body === "function" ? body(values, draw) : body}</div>
+          ${summary && form ? html`<div class="summary">${summary(values, draw)}</div>` : nothing}
           ${confirmation ? html`<label>Type <code>${confirmation}</code> to confirm<input name="confirmation" autocomplete="off" /></label>` : nothing}
           <p class="failed" role="alert">${failed}</p>
           <footer>

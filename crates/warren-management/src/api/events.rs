@@ -195,6 +195,7 @@ async fn read(
     let request = ApiRequest {
         admin,
         caller,
+        route: None,
         query: &query,
         body: &Object::default(),
         listeners: &management.listeners(),

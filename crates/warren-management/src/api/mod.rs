@@ -13,6 +13,7 @@ mod limits;
 mod links;
 mod message_stats;
 mod parameters;
+pub(crate) mod plan;
 mod policies;
 mod preview;
 mod queues;
@@ -43,6 +44,7 @@ use crate::auth::Caller;
 use crate::error::ApiError;
 use crate::request::body::Object;
 use crate::response::reply::Reply;
+use crate::routes::{Params, Route};
 use crate::server::listeners::Listener;
 use crate::stats::{Ranges, Snapshot, Stats, Subject, stream_activity};
 
@@ -54,6 +56,8 @@ pub(crate) struct ApiRequest<'a> {
     pub(crate) admin: &'a Operator,
     pub(crate) links: &'a dyn LinkAdmin,
     pub(crate) caller: &'a Caller,
+    /// The route and its placeholders, which identify the request's plan. `None` if the node makes the request itself.
+    pub(crate) route: Option<(&'static Route, &'a Params)>,
     pub(crate) query: &'a [(String, String)],
     /// The request body.
     pub(crate) body: &'a Object,

@@ -1,7 +1,10 @@
 //! Policies and operator policies.
 
-use warren_api::{Policy, policy_kind};
-use warren_broker::admin::{Command, PolicyInfo, Resource};
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use warren_api::{Policy, SettingChange, policy_kind};
+use warren_broker::admin::{Command, PolicyInfo, Resource, Subject};
 use warren_broker::interfaces::links::validate_policy;
 
 use super::{ApiRequest, check_name, created};
@@ -47,21 +50,26 @@ impl ApiRequest<'_> {
     ) -> Result<Reply, ApiError> {
         self.refuse_dry_run()?;
         let (policy, command) = self.requested_policy(vhost, name, operator)?;
+        let (change, command) = (&format!("set {} '{name}'", policy_kind(operator)), &command);
+        let new = &describe_policy(&policy);
+        let plan = || async move {
+            let mut plan =
+                self.plan_commands([Subject::Policies(vhost.to_owned())], vec![command.clone()]).await?;
+            let policies = self.admin.policies(Some(vhost), operator);
+            if let Some(old) = policies.iter().find(|policy| policy.name == name) {
+                let changes = differences(&describe_policy(old), new);
+                if !changes.is_empty() {
+                    let kind = policy_kind(operator);
+                    plan.overwrite(format!("{kind} '{name}' in vhost '{vhost}' ({})", changes.join(", ")));
+                }
+            }
+            Ok(plan)
+        };
         let put = async {
             let new = self.admin.put_policy(policy).await;
             new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))
         };
-        self.with_report(&format!("set {} '{name}'", policy_kind(operator)), vec![command], put).await
-    }
-
-    pub(crate) async fn preview_put_policy(
-        &self,
-        vhost: &str,
-        name: &str,
-        operator: bool,
-    ) -> Result<Reply, ApiError> {
-        let (_, command) = self.requested_policy(vhost, name, operator)?;
-        Ok(Reply::document(&self.preview(vec![command]).await?))
+        self.planned_if_asked(plan, self.with_report(change, vec![command.clone()], put)).await
     }
 
     pub(crate) async fn delete_policy(
@@ -71,22 +79,14 @@ impl ApiRequest<'_> {
         operator: bool,
     ) -> Result<Reply, ApiError> {
         self.refuse_dry_run()?;
-        let command = self.policy_deletion(vhost, name, operator)?;
+        let command = &self.policy_deletion(vhost, name, operator)?;
+        let change = &format!("delete {} '{name}'", policy_kind(operator));
+        let plan = || self.plan_commands([Subject::Policies(vhost.to_owned())], vec![command.clone()]);
         let delete = async {
             self.admin.delete_policy(vhost, name, operator).await?;
             Ok(Reply::NoContent)
         };
-        self.with_report(&format!("delete {} '{name}'", policy_kind(operator)), vec![command], delete).await
-    }
-
-    pub(crate) async fn preview_delete_policy(
-        &self,
-        vhost: &str,
-        name: &str,
-        operator: bool,
-    ) -> Result<Reply, ApiError> {
-        let command = self.policy_deletion(vhost, name, operator)?;
-        Ok(Reply::document(&self.preview(vec![command]).await?))
+        self.planned_if_asked(plan, self.with_report(change, vec![command.clone()], delete)).await
     }
 
     fn requested_policy(
@@ -109,13 +109,29 @@ impl ApiRequest<'_> {
 
     /// Other routes take `dry_run`, so a client that tries it here must not make the change by accident.
     pub(super) fn refuse_dry_run(&self) -> Result<(), ApiError> {
-        if self.flag("dry_run") {
+        if self.flag("dry_run") && !self.is_preview() {
             let text =
                 "dry_run is not supported here; send the request to its route below /api/warren/preview";
             return Err(ApiError::BadRequest(text.to_owned()));
         }
         Ok(())
     }
+}
+
+/// Lists the fields and keys in which two versions of a policy differ.
+fn differences(old: &Policy, new: &Policy) -> Vec<String> {
+    let fields = [
+        ("pattern", Value::from(old.pattern.as_str()), Value::from(new.pattern.as_str())),
+        ("apply-to", old.apply_to.as_str().into(), new.apply_to.as_str().into()),
+        ("priority", old.priority.into(), new.priority.into()),
+    ];
+    let keys: BTreeSet<&String> = old.definition.keys().chain(new.definition.keys()).collect();
+    let value = |policy: &Policy, key: &str| policy.definition.get(key).cloned().unwrap_or_default();
+    let keys = keys.into_iter().map(|key| (key.as_str(), value(old, key), value(new, key)));
+    let changed = fields.into_iter().chain(keys).filter(|(_, before, after)| before != after);
+    changed
+        .map(|(name, before, after)| SettingChange { name: name.to_owned(), before, after }.to_string())
+        .collect()
 }
 
 /// Parses a policy from a PUT or from definitions.

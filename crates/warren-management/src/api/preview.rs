@@ -9,6 +9,7 @@ use warren_api::{Preview, list_names};
 use warren_broker::admin::{Command, CountsTimeout};
 
 use super::ApiRequest;
+use super::plan::Plan;
 use crate::error::{ApiError, ImportError};
 use crate::offload::offload;
 use crate::response::reply::Reply;
@@ -24,6 +25,16 @@ impl ApiRequest<'_> {
     pub(crate) async fn preview(&self, commands: Vec<Command>) -> Result<Preview, ApiError> {
         self.admin.linearize().await?;
         self.summarize_effects(commands, CountsTimeout::Long).await
+    }
+
+    /// Starts a plan's preview with the effect of `commands` on queues. The caller must have authorized them.
+    pub(crate) async fn add_effects(&self, plan: &mut Plan, commands: Vec<Command>) -> Result<(), ApiError> {
+        let effects = self.admin.preview(commands, CountsTimeout::Long).await?;
+        let (preview, at_risk) =
+            offload(move || (summary::summarize(&effects), summary::queues_at_risk(&effects))).await?;
+        plan.preview = preview;
+        plan.depend_on(&at_risk);
+        Ok(())
     }
 
     /// Makes a change that has the effect of `commands`, and logs that effect. With the query parameter `report`, the

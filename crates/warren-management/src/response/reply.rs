@@ -130,7 +130,10 @@ pub(crate) fn with_allow(mut response: Response, methods: &str) -> Response {
 /// Builds the response for an error.
 pub(crate) fn error_response(error: &ApiError) -> Response {
     let mut response = match error.error_and_reason() {
-        Some((kind, reason)) => json(error.status(), &ErrorResponse { error: kind.to_owned(), reason }),
+        Some((kind, reason)) => {
+            let preview = if let ApiError::PlanChanged(plan) = error { Some((**plan).clone()) } else { None };
+            json(error.status(), &ErrorResponse { error: kind.to_owned(), reason, preview })
+        }
         None => empty(error.status()),
     };
     match error {
@@ -151,6 +154,7 @@ pub(crate) fn error_response(error: &ApiError) -> Response {
         | ApiError::ParentNotFound(_)
         | ApiError::Disallowed(_)
         | ApiError::Conflict(_)
+        | ApiError::PlanChanged(_)
         | ApiError::PreconditionFailed(_)
         | ApiError::BodyTimeout
         | ApiError::TooManyRequests(_)

@@ -7,7 +7,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 use warren_api::{ErrorResponse, Event, HealthCheck, Page};
 
-use super::query_parameters::{COLUMNS, LIST, QueryParameter};
+use super::query_parameters::{COLUMNS, LIST, PLAN, QueryParameter};
 use super::{Handler, Requirement, Role, Route, RouteTable, placeholder};
 use crate::request::body::BodyKind;
 
@@ -157,6 +157,7 @@ fn parameters(route: &Route, method: &str, path: &str) -> Value {
     let common = match (route.handler, route.description.returns) {
         (_, Returns::List(_)) => LIST,
         (Handler::Api(_), Returns::Object(_)) if method == "get" => &[COLUMNS],
+        _ if route.is_planned => &[PLAN],
         _ => &[],
     };
     let in_query =

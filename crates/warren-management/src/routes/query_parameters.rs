@@ -8,6 +8,11 @@ pub(super) const COLUMNS: QueryParameter = (
     "string",
     "Comma-separated fields to return, such as `name,message_stats.publish`. All others are omitted.",
 );
+pub(super) const PLAN: QueryParameter = (
+    "plan",
+    "string",
+    "The token of this request's preview. If the plan has changed, nothing runs, and the response is 409.",
+);
 const PAGE: QueryParameter = ("page", "integer", "The page number, starting at 1.");
 const PAGE_SIZE: QueryParameter = ("page_size", "integer", "Items per page: 100 by default, at most 500.");
 const NAME: QueryParameter = ("name", "string", "A case-insensitive substring of the name.");

@@ -5,6 +5,8 @@
 //! METHOD "/pattern" [Role, Requirement…] BodyKind(RequestType) Effect ?QUERY -> Returns(ResponseType) => handler;
 //! ```
 //!
+//! `#[planned]` after the summary marks a route that has a preview in `previews.rs`, with the same handler.
+//!
 //! The summary, the types and the query parameters go into the OpenAPI document and `docs/reference/http-api.md`.
 //!
 //! A handler checks only what the path cannot express: rights on names in the body, and which items of a
@@ -24,9 +26,19 @@ macro_rules! optional {
     };
 }
 
+macro_rules! is_planned {
+    () => {
+        false
+    };
+    (planned) => {
+        true
+    };
+}
+
 macro_rules! routes {
     ($(
         #[doc = $summary:literal]
+        $(#[$planned:ident])?
         $($method:ident)|+ $($pattern:literal)|+ [$role:ident $(, $need:ident)*]
             $body:ident $(($request:ty))? $effect:ident $(?$query:ident)? -> $returns:ident $(($response:ty))?
             => $handler:expr;
@@ -38,6 +50,7 @@ macro_rules! routes {
             requirements: &[$($crate::routes::Requirement::$need),*],
             body: $crate::request::body::BodyKind::$body,
             effect: $crate::routes::Effect::$effect,
+            is_planned: is_planned!($($planned)?),
             handler: $handler,
             description: $crate::routes::openapi::Description {
                 summary: $summary,

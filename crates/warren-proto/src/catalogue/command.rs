@@ -44,7 +44,11 @@ impl Command {
             Self::Form(form) if form.is_held => RELEASE_0_3,
             Self::AddShards(_) => ADDED_SHARDS,
             Self::Standby(_) => STANDBY,
-            Self::Conditional { command, .. } => command.version().max(RELEASE_0_4),
+            Self::Conditional { preconditions, command } => {
+                let is_planned =
+                    preconditions.iter().any(|one| matches!(one, Precondition::Definition { .. }));
+                command.version().max(if is_planned { Feature::Plans.log_format() } else { RELEASE_0_4 })
+            }
             _ => wire::VERSION,
         }
     }

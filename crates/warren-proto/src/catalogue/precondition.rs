@@ -2,9 +2,9 @@
 
 use warren_types::{NodeId, QueueId};
 
-use super::{Duty, ShardRecord};
+use super::{Duty, ShardRecord, Subject};
 use crate::DecodeError;
-use crate::convert::{Context, Wire};
+use crate::convert::{Context, Required, Wire};
 use crate::generated::catalogue as pb;
 use crate::generated::catalogue::precondition::Precondition as WirePrecondition;
 
@@ -40,6 +40,13 @@ pub enum Precondition {
         /// Their checksum.
         digest: u32,
     },
+    /// Definitions that an operator's plan depends on are unchanged.
+    Definition {
+        /// The definitions.
+        subject: Subject,
+        /// Their digest.
+        digest: u64,
+    },
 }
 
 wire_oneof! {
@@ -49,6 +56,7 @@ wire_oneof! {
         Duty { node, duty } <=> Duty(pb::SetDuty { node, duty }),
         Placement(shard) <=> Placement(shard),
         Parameters { digest } <=> Parameters(pb::ParameterDigest { digest }),
+        Definition { subject via Required, digest } <=> Definition(pb::DefinitionDigest { subject, digest }),
     }
 }
 

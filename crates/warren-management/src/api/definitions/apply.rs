@@ -79,7 +79,7 @@ impl ApiRequest<'_> {
         options: Options,
         warnings: Vec<String>,
     ) -> Result<DefinitionsDiff, ApiError> {
-        let mut plan = self.plan(vhost, &options).await?;
+        let mut plan = self.plan_apply(vhost, &options).await?;
         let (order, mut preview) = self.order_stages(&plan).await?;
         let in_use = self.warn_of_consumers(&plan.removals).await;
         let needs_force = preview.removes_data || in_use.is_some();
@@ -104,7 +104,7 @@ impl ApiRequest<'_> {
         Ok(DefinitionsDiff { difference_count, conflict_count, differences, needs_force, preview })
     }
 
-    async fn plan(&self, vhost: Option<&str>, options: &Options) -> Result<Plan, ApiError> {
+    async fn plan_apply(&self, vhost: Option<&str>, options: &Options) -> Result<Plan, ApiError> {
         let (steps, exceeded_limits) =
             self.plan_import(Occasion::Request, vhost).await.map_err(without_password_hash)?;
         let mut plan = Plan { exceeded_limits, ..Plan::default() };
@@ -143,7 +143,7 @@ impl ApiRequest<'_> {
         // An auto-delete exchange that the document lists may have gone with its last binding.
         if removals.unbinds() {
             let Plan { steps, exceeded_limits, differences, .. } =
-                self.plan(vhost, &Options::default()).await?;
+                self.plan_apply(vhost, &Options::default()).await?;
             if !differences.is_empty() {
                 self.run_import(steps, exceeded_limits, vhost).await?;
             }

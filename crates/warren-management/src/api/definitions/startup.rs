@@ -82,6 +82,7 @@ async fn import(
         admin,
         links,
         caller: &caller,
+        route: None,
         query,
         body: &object,
         listeners: &[],

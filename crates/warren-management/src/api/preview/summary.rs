@@ -18,6 +18,7 @@ pub(super) fn summarize(effects: &Effects) -> Preview {
     let removed = |is_counted: fn(&Loss) -> bool| -> u64 {
         effects.losses.iter().filter(|loss| is_counted(loss)).filter_map(|loss| loss.count).sum()
     };
+    let warnings = warnings(effects);
     Preview {
         queue_count: groups.iter().map(|group| group.queues.len() as u64).sum(),
         groups: groups.into_iter().take(GROUPS_MAX).map(describe_group).collect(),
@@ -25,8 +26,21 @@ pub(super) fn summarize(effects: &Effects) -> Preview {
         // An expiry is left out, because a client can still prevent it.
         messages_removed: removed(|loss| !matches!(loss.risk, Risk::History { .. } | Risk::Expiry { .. })),
         history_entries_removed: removed(|loss| matches!(loss.risk, Risk::History { .. })),
-        warnings: warnings(effects),
+        losses: warnings.iter().take(effects.losses.len()).cloned().collect(),
+        warnings,
+        ..Preview::default()
     }
+}
+
+/// Returns the ids of the queues from which the change can remove data, whatever they hold now. Clients create and
+/// delete temporary queues all the time, so those count as traffic.
+pub(super) fn queues_at_risk(effects: &Effects) -> Vec<u64> {
+    let groups = effects.preview.changes.iter().filter(|group| !group.change.risks.is_empty());
+    let queues = groups.flat_map(|group| &group.queues);
+    let lasting = queues.filter(|queue| !queue.auto_delete && queue.exclusive.is_none());
+    let mut ids: Vec<u64> = lasting.map(|queue| queue.id.0).collect();
+    ids.sort_unstable();
+    ids
 }
 
 fn describe_group(group: &ChangedQueues) -> PreviewGroup {

@@ -1,13 +1,13 @@
 //! Alters a queue, and converts its old declarations to and from JSON.
 
 use serde_json::Value;
-use warren_api::{AlterQueueResult, Preview};
-use warren_broker::admin::{AlterQueue, Alteration, Command, OLD_DECLARATIONS_MAX, OldDeclaration};
+use warren_api::AlterQueueResult;
+use warren_broker::admin::{AlterQueue, Alteration, Command, OLD_DECLARATIONS_MAX, OldDeclaration, Subject};
 use warren_types::queue_arguments::QueueKind;
 use warren_types::{AMQPValue, UnixMillis, table};
 
 use crate::api::ApiRequest;
-use crate::api::preview::force_required;
+use crate::api::plan::Plan;
 use crate::auth::Target;
 use crate::error::ApiError;
 use crate::field_table;
@@ -19,10 +19,12 @@ const QUEUE_TYPE: &str = "x-queue-type";
 impl ApiRequest<'_> {
     pub(crate) async fn alter_queue(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         self.refuse_dry_run()?;
-        let (command, preview) = self.requested_alteration(vhost, name).await?;
-        if preview.removes_data && !self.flag("force") {
-            return Err(force_required(&preview));
-        }
+        self.planned(|| self.plan_alteration(vhost, name), |plan| self.run_alteration(name, plan)).await
+    }
+
+    async fn run_alteration(&self, name: &str, plan: Plan<AlterQueue>) -> Result<Reply, ApiError> {
+        self.require_force(&plan)?;
+        let (command, preview) = (plan.work, plan.preview);
         let (reader, retired) = (self.admin.reader(), self.retired_by(&command));
         let result = self.admin.alter_queue(command.clone()).await.map_err(ApiError::from);
         self.log_effect(&preview, &format!("alter queue '{name}'"), &result);
@@ -39,26 +41,26 @@ impl ApiRequest<'_> {
         }))
     }
 
-    pub(crate) async fn preview_alteration(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
-        let (command, mut preview) = self.requested_alteration(vhost, name).await?;
-        let retired = self.retired_by(&command).len();
-        preview.warnings.extend((retired > 0).then(|| {
-            format!("queue '{name}' in vhost '{vhost}': old declarations are retired ({retired}); a client that uses one gets 406")
-        }));
-        Ok(Reply::document(&preview))
-    }
-
     /// Validates and authorizes the request. Returns its command and that command's effect.
-    async fn requested_alteration(&self, vhost: &str, name: &str) -> Result<(AlterQueue, Preview), ApiError> {
-        let command = self.admin.plan_alteration(vhost, name, &read_alteration(self.body)?).await?;
-        if command.old.is_empty() {
-            return Ok((command, Preview::default()));
+    async fn plan_alteration(&self, vhost: &str, name: &str) -> Result<Plan<AlterQueue>, ApiError> {
+        let alteration = read_alteration(self.body)?;
+        let mut plan = self.plan([Subject::queue(vhost, name), Subject::Policies(vhost.to_owned())]).await?;
+        let command = self.admin.plan_alteration(vhost, name, &alteration).await?;
+        if !command.old.is_empty() {
+            // Any limit can send messages to the dead-letter exchange, so it is checked even if it stays the same.
+            let dead_letters = command.to.inner().get("x-dead-letter-exchange");
+            self.caller.require_forwarding(self.admin, Target::queue(vhost, name), dead_letters).await?;
+            self.add_effects(&mut plan, vec![Command::AlterQueue(command.clone())]).await?;
         }
-        // Any limit can send messages to the dead-letter exchange, so it is checked even if it stays the same.
-        let dead_letters = command.to.inner().get("x-dead-letter-exchange");
-        self.caller.require_forwarding(self.admin, Target::queue(vhost, name), dead_letters).await?;
-        let preview = self.preview(vec![Command::AlterQueue(command.clone())]).await?;
-        Ok((command, preview))
+        let retired = self.retired_by(&command).len();
+        plan.depend_on(&retired);
+        // The result of the change lists the retired declarations instead.
+        if retired > 0 && self.is_preview() {
+            plan.warn(format!(
+                "queue '{name}' in vhost '{vhost}': old declarations are retired ({retired}); a client that uses one gets 406"
+            ));
+        }
+        Ok(plan.with(command))
     }
 
     fn retired_by(&self, command: &AlterQueue) -> Vec<OldDeclaration> {

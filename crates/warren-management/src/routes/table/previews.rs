@@ -1,4 +1,4 @@
-//! The routes that show what a request would do to queues. Each has the method, body and rights of that request.
+//! The routes that show the plan of a request. Each has the method, body, rights and handler of that request.
 //!
 //! They have their own paths, because an older node would ignore a query parameter and make the change.
 
@@ -9,19 +9,19 @@ use crate::routes::Route;
 pub(super) static ROUTES: &[Route] = routes! {
     /// Preview setting a policy
     PUT "/api/warren/preview/policies/{vhost}/{name}" [Policymaker, Vhost] Json(PolicyRequest) Read
-        -> Object(Preview) => call!(|api, vhost, name| api.preview_put_policy(vhost, name, false).await);
+        -> Object(Preview) => call!(|api, vhost, name| api.put_policy(vhost, name, false).await);
     /// Preview deleting a policy
     DELETE "/api/warren/preview/policies/{vhost}/{name}" [Policymaker, Vhost] Ignored Read -> Object(Preview)
-        => call!(|api, vhost, name| api.preview_delete_policy(vhost, name, false).await);
+        => call!(|api, vhost, name| api.delete_policy(vhost, name, false).await);
     /// Preview setting an operator policy
     PUT "/api/warren/preview/operator-policies/{vhost}/{name}" [Administrator, Vhost] Json(PolicyRequest) Read
-        -> Object(Preview) => call!(|api, vhost, name| api.preview_put_policy(vhost, name, true).await);
+        -> Object(Preview) => call!(|api, vhost, name| api.put_policy(vhost, name, true).await);
     /// Preview deleting an operator policy
     DELETE "/api/warren/preview/operator-policies/{vhost}/{name}" [Administrator, Vhost] Ignored Read
-        -> Object(Preview) => call!(|api, vhost, name| api.preview_delete_policy(vhost, name, true).await);
+        -> Object(Preview) => call!(|api, vhost, name| api.delete_policy(vhost, name, true).await);
     /// Preview altering a queue
     POST "/api/warren/preview/queues/{vhost}/{queue}/alter" [Management, Vhost, Configure] Json(AlterQueueRequest) Read
-        -> Object(Preview) => call!(|api, vhost, queue| api.preview_alteration(vhost, queue).await);
+        -> Object(Preview) => call!(|api, vhost, queue| api.alter_queue(vhost, queue).await);
     /// Preview importing definitions
     POST "/api/warren/preview/definitions" [Administrator] Definitions(ImportRequest) Read ?PREVIEW_IMPORT
         -> Object(Preview) => call!(|api| api.preview_import(None).await);

@@ -131,9 +131,11 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/policies/{vhost}/{name}" [Policymaker, Vhost] Ignored Read -> Object(Policy)
         => call!(|api, vhost, name| api.policy(vhost, name, false));
     /// Create or update a policy
+    #[planned]
     PUT "/api/policies/{vhost}/{name}" [Policymaker, Vhost] Json(PolicyRequest) Audited ?REPORT
         -> UpsertedOrObject(Preview) => call!(|api, vhost, name| api.put_policy(vhost, name, false).await);
     /// Delete a policy
+    #[planned]
     DELETE "/api/policies/{vhost}/{name}" [Policymaker, Vhost] Ignored Audited ?REPORT
         -> ObjectOrEmpty(Preview) => call!(|api, vhost, name| api.delete_policy(vhost, name, false).await);
     /// List operator policies
@@ -146,9 +148,11 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/operator-policies/{vhost}/{name}" [Policymaker, Vhost] Ignored Read -> Object(Policy)
         => call!(|api, vhost, name| api.policy(vhost, name, true));
     /// Create or update an operator policy
+    #[planned]
     PUT "/api/operator-policies/{vhost}/{name}" [Administrator, Vhost] Json(PolicyRequest) Audited ?REPORT
         -> UpsertedOrObject(Preview) => call!(|api, vhost, name| api.put_policy(vhost, name, true).await);
     /// Delete an operator policy
+    #[planned]
     DELETE "/api/operator-policies/{vhost}/{name}" [Administrator, Vhost] Ignored Audited ?REPORT
         -> ObjectOrEmpty(Preview) => call!(|api, vhost, name| api.delete_policy(vhost, name, true).await);
 

@@ -30,6 +30,7 @@ pub(super) static ROUTES: &[Route] = routes! {
     PUT "/api/queues/{vhost}/{queue}" [Management, Vhost, Configure] Json(QueueRequest) Topology -> Upserted
         => call!(|api, vhost, queue| api.put_queue(vhost, queue).await);
     /// Alter a queue's arguments or type; requires the permissions of the new declaration
+    #[planned]
     POST "/api/warren/queues/{vhost}/{queue}/alter" [Management, Vhost, Configure] Json(AlterQueueRequest) Audited
         ?ALTER_QUEUE -> Object(AlterQueueResult) => call!(|api, vhost, queue| api.alter_queue(vhost, queue).await);
     /// Delete a queue

@@ -1,0 +1,78 @@
+//! Makes an operator's change depend on the definitions that its plan was computed from.
+//!
+//! The first command that the change commits carries the preconditions. The later ones cannot, because the first one
+//! may have changed those definitions itself.
+
+use std::sync::Arc;
+
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use warren_catalogue::Feature;
+use warren_proto::catalogue::{Applied, Command, Precondition};
+use warren_types::{AmqpError, ReplyCode};
+
+use super::Cluster;
+
+tokio::task_local! {
+    static CURRENT: Arc<Mutex<Pins>>;
+}
+
+/// The preconditions of the running change.
+struct Pins {
+    /// Empty once a command has been committed with them.
+    preconditions: Vec<Precondition>,
+    failure: Option<AmqpError>,
+}
+
+/// Runs `change` under preconditions. Returns `None` if they kept it from committing any command.
+pub(crate) async fn provided<F: Future>(preconditions: Vec<Precondition>, change: F) -> Option<F::Output> {
+    let pins = Arc::new(Mutex::new(Pins { preconditions, failure: None }));
+    let output = CURRENT.scope(Arc::clone(&pins), change).await;
+    let has_failed = pins.lock().await.failure.is_some();
+    (!has_failed).then_some(output)
+}
+
+/// Returns the preconditions that the next command must carry. Concurrent commands of the change wait for its outcome.
+async fn pending() -> Option<OwnedMutexGuard<Pins>> {
+    let pins = CURRENT.try_with(Arc::clone).ok()?.lock_owned().await;
+    (!pins.preconditions.is_empty()).then_some(pins)
+}
+
+impl Cluster {
+    /// Proposes a command with its own preconditions and those of the running change.
+    pub(crate) async fn propose_if(
+        &self,
+        mut preconditions: Vec<Precondition>,
+        command: Command,
+    ) -> Result<Applied, AmqpError> {
+        let mut pins = pending().await;
+        let command = {
+            let catalogue = self.catalogue().read();
+            if let Some(pins) = pins.as_deref_mut() {
+                if pins.failure.is_none() {
+                    pins.failure = catalogue.check_preconditions(&pins.preconditions).err();
+                }
+                if let Some(failure) = &pins.failure {
+                    return Err(failure.clone());
+                }
+                // During a rolling upgrade, the check above is the only one.
+                if catalogue.supports(Feature::Plans) {
+                    preconditions.extend(pins.preconditions.iter().cloned());
+                }
+            }
+            catalogue.conditional(preconditions, command)?
+        };
+        let outcome = self.propose(command).await;
+        if let Some(pins) = pins.as_deref_mut() {
+            match &outcome {
+                Ok(_) => pins.preconditions.clear(),
+                Err(error) if error.code == ReplyCode::PreconditionFailed => {
+                    // This node may not have applied the change that made the command fail.
+                    self.linearize().await?;
+                    pins.failure = self.catalogue().read().check_preconditions(&pins.preconditions).err();
+                }
+                Err(_) => {}
+            }
+        }
+        outcome
+    }
+}

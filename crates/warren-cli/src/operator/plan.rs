@@ -1,0 +1,95 @@
+//! Runs a change as a plan: previews the request, shows the plan, and sends the request with the plan's token.
+
+use std::io::IsTerminal as _;
+
+use serde_json::Value;
+use warren_api::Preview;
+
+use super::api::{Api, Failure, WriteMethod, decode};
+use super::plan_text::{render, render_warnings};
+
+/// Whether the operator has accepted the losses of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Consent {
+    /// The loss is the command's purpose, or the operator has passed `--force`.
+    Requested,
+    /// A plan with a loss is refused.
+    NoLoss,
+}
+
+impl Consent {
+    pub(crate) fn from_force(force: bool) -> Self {
+        if force { Self::Requested } else { Self::NoLoss }
+    }
+}
+
+/// Shows a request's plan on stderr, runs exactly that plan, and returns the response.
+///
+/// # Errors
+/// Fails without a change if the plan has a loss that lacks consent, or if it has changed since the preview.
+pub(crate) fn run(
+    api: &Api,
+    method: WriteMethod,
+    path: &str,
+    body: &Value,
+    consent: Consent,
+) -> Result<Value, Failure> {
+    let plan = approve(api, method, path, body, consent)?;
+    api.request(method, &with_token(path, &plan), body).map_err(|failure| match failure {
+        Failure::NotFound { reason, .. } => Failure::NotFound { path: path.to_owned(), reason },
+        other => other,
+    })
+}
+
+/// Shows a request's plan on stderr, and returns it unless it has a loss that lacks consent.
+///
+/// The plan is empty if the node has no preview for the request. The request itself then reports a missing object, or
+/// runs as it did in the node's release.
+pub(crate) fn approve(
+    api: &Api,
+    method: WriteMethod,
+    path: &str,
+    body: &Value,
+    consent: Consent,
+) -> Result<Preview, Failure> {
+    let plan: Preview = match api.request(method, &preview_path(path), body) {
+        Err(Failure::NotFound { .. } | Failure::Refused { status: 405, .. }) => return Ok(Preview::default()),
+        response => decode(response?)?,
+    };
+    let is_refused = plan.removes_data && consent == Consent::NoLoss;
+    // Scripts get only the warnings.
+    let is_shown = is_refused || std::io::stderr().is_terminal();
+    eprint!("{}", if is_shown { render(&plan) } else { render_warnings(&plan) });
+    if is_refused {
+        return Err(Failure::Failed("nothing was changed; to accept this, use --force".to_owned()));
+    }
+    Ok(plan)
+}
+
+/// Returns a request's plan as the node sent it, and changes nothing.
+pub(crate) fn preview(api: &Api, method: WriteMethod, path: &str, body: &Value) -> Result<Value, Failure> {
+    let response = api.request(method, &preview_path(path), body);
+    // The status is the same for a missing object and for a release that has no previews.
+    match &response {
+        Err(Failure::NotFound { reason, .. }) if reason == "vhost_not_found" => {
+            return Err(Failure::NotFound { path: path.to_owned(), reason: reason.clone() });
+        }
+        Err(Failure::NotFound { .. }) if method == WriteMethod::Delete => api.reject_missing(path)?,
+        Ok(_) | Err(_) => {}
+    }
+    response
+}
+
+/// Adds a plan's token to the path of its request. Release 0.4.0 sends no token.
+pub(crate) fn with_token(path: &str, plan: &Preview) -> String {
+    match (plan.plan.as_str(), path.contains('?')) {
+        ("", _) => path.to_owned(),
+        (token, true) => format!("{path}&plan={token}"),
+        (token, false) => format!("{path}?plan={token}"),
+    }
+}
+
+fn preview_path(path: &str) -> String {
+    let rest = path.strip_prefix("/api/warren/").or_else(|| path.strip_prefix("/api/"));
+    format!("/api/warren/preview/{}", rest.unwrap_or(path))
+}
