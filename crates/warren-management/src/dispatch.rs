@@ -39,6 +39,8 @@ pub(crate) async fn respond(
     let (head, body) = request.into_parts();
     let mut user = String::new();
     dispatch(management, table, peer, &head, body, &mut user).await.unwrap_or_else(|error| {
+        let is_from_ui = session::is_from_ui(&head.headers);
+        let error = if is_from_ui { error.for_ui() } else { error };
         let mut response = reply::error_response(&error);
         if let Some(admin) = management.admin() {
             audit::refused(admin.as_ref(), &user, peer, (&head.method, &head.uri), &error);
@@ -46,7 +48,7 @@ pub(crate) async fn respond(
                 response.extensions_mut().insert(RefusalDelay(admin.refusal_delay(from)));
             }
         }
-        if session::is_from_ui(&head.headers) {
+        if is_from_ui {
             // The UI has its own login form. This header would make the browser prompt as well.
             response.headers_mut().remove(header::WWW_AUTHENTICATE);
         }

@@ -2,12 +2,15 @@
 
 use axum::http::StatusCode;
 use serde_json::Value;
-use warren_api::Preview;
+use warren_api::{Preview, without_terms};
 use warren_broker::admin::AdminError;
 use warren_types::ReplyCode;
 
 /// The line length above which RabbitMQ wraps a list in an error message.
 const LINE_MAX_CHARS: usize = 80;
+
+/// RabbitMQ's reason for a page that is not a number, and for an invalid regular expression in a list's filter.
+pub(crate) const INVALID_LIST_QUERY: &str = "Pagination parameters are invalid";
 
 /// The reason why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +100,23 @@ impl ApiError {
             Self::Unavailable(reason) => ("unavailable", reason.as_str()),
         };
         Some((error, reason.into()))
+    }
+
+    /// Rewrites the texts that imitate RabbitMQ for the management UI, which shows them to people.
+    pub(crate) fn for_ui(self) -> Self {
+        if let Self::BadRequest(reason) = &self {
+            Self::BadRequest(match reason.as_str() {
+                // The UI sends only valid page numbers.
+                INVALID_LIST_QUERY => "the filter is not a valid regular expression".to_owned(),
+                reason => without_terms(reason).replace("Validation failed\n\n", "Validation failed: "),
+            })
+        } else if let Self::BadTerm(term) = &self {
+            Self::BadRequest(without_terms(&Value::from(term.as_slice()).to_string()))
+        } else if let Self::ParentNotFound(reason) = &self {
+            Self::ParentNotFound(without_terms(reason))
+        } else {
+            self
+        }
     }
 
     pub(crate) fn not_authorised_for_object() -> Self {

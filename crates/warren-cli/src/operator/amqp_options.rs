@@ -10,7 +10,6 @@ use warren_api::{CurrentUser, Listener, Overview};
 use warren_config::uri::{AmqpUri, Endpoint, Secret};
 
 use super::api::{Api, Failure};
-use super::readable::without_terms;
 use super::socket::Upgrade;
 use super::{Connection, DEFAULT_NODE, DEFAULT_USER, Output};
 
@@ -44,7 +43,8 @@ impl AmqpOptions {
             (None, Some(_)) => "amqp://localhost?auth_mechanism=external".to_owned(),
             (None, None) => self.discover()?,
         };
-        let invalid = |reason: &str| Failure::Usage(format!("invalid --uri: {}", without_terms(reason)));
+        let invalid =
+            |reason: &str| Failure::Usage(format!("invalid --uri: {}", warren_api::without_terms(reason)));
         let mut uri = AmqpUri::parse(&text).map_err(|error| invalid(&error.to_string()))?;
         let Endpoint::Remote { tls, .. } = &mut uri.endpoint else { return Err(invalid("it has no host")) };
         if let (Some(tls), Some(ca)) = (tls, &self.connection.ca) {

@@ -2,7 +2,9 @@
 
 use std::process::ExitCode;
 
-use super::readable::{object_at, without_terms};
+use warren_api::without_terms;
+
+use super::readable::object_at;
 use crate::escape::escaped;
 
 /// The error type of the operator commands.

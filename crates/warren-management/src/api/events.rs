@@ -164,6 +164,7 @@ impl Stream {
             // revoked.
             let caller = self.management.sessions.revalidate(self.management.admin()?.as_ref(), &self.login);
             let new = read(&self.management, &caller.ok()?, self.login.peer, watch).await;
+            let new = new.map_err(ApiError::for_ui);
             if let Some(event) = event(index, watch.last.as_ref(), &new) {
                 events.push_str(&format!("data: {}\n\n", reply::to_value(&event)));
             }

@@ -83,7 +83,7 @@ impl OldBroker {
     /// Returns [`Failure::Usage`] if either address is malformed.
     pub(super) fn new(given: &str, http: Option<&str>) -> Result<Self, Failure> {
         let uri = warren_config::uri::parse_migration_source(given).map_err(|reason| {
-            Failure::Usage(format!("invalid URI: {}", crate::operator::readable::without_terms(&reason)))
+            Failure::Usage(format!("invalid URI: {}", warren_api::without_terms(&reason)))
         })?;
         let (host, uses_tls) = endpoint(&uri);
         let (base, login) = match http.filter(|http| !http.is_empty()) {

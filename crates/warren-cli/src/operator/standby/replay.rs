@@ -111,7 +111,7 @@ impl Replayer {
             Ok(ReplayResult { failed }) => failed.into_iter().map(|one| (one.index, one.reason)).collect(),
             // A message that exceeds the size of a request does not stop the others.
             Err(Failure::Refused { status: 400, reason }) => {
-                (0..batch.len()).map(|at| (at, reason.clone())).collect()
+                (0..batch.len()).map(|at| (at, warren_api::without_terms(&reason))).collect()
             }
             Err(failure) => {
                 self.stopped_by = Some(failure);

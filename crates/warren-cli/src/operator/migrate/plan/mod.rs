@@ -145,7 +145,8 @@ impl Plan {
                 plan.check_effective_settings(&checks, old, options)?;
             }
             Err(Failure::Refused { status: 400, reason }) => {
-                plan.blockers.extend(reason.lines().filter(|line| !line.is_empty()).map(str::to_owned));
+                let lines = reason.lines().filter(|line| !line.is_empty());
+                plan.blockers.extend(lines.map(warren_api::without_terms));
             }
             Err(other) => return Err(other),
         }
