@@ -1,4 +1,4 @@
-//! Single sign-on, and explanations of access decisions.
+//! Single sign-on, the caller's own access, and explanations of access decisions.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,20 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 objects! {
+    /// What the caller may do with a queue or an exchange.
+    pub struct OwnAccess {
+        /// Whether the caller may declare, alter, pause and delete it.
+        pub configure: bool,
+        /// Whether the caller may make it the destination of a binding.
+        pub write: bool,
+        /// Whether the caller may purge the queue, or make the exchange the source of a binding.
+        pub read: bool,
+        /// Whether the caller may read the queue's messages. Administrators need a permission for that too.
+        pub messages: bool,
+        /// Whether the caller may publish to the exchange, or to the queue through the default exchange.
+        pub publish: bool,
+    }
+
     /// The ways to log in to the management UI.
     pub struct LoginMethods {
         /// Whether the UI offers a login with a user name and a password.

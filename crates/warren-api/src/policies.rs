@@ -40,6 +40,31 @@ objects! {
         pub priority?: i64,
     }
 
+    /// A pattern to match against the names in a virtual host.
+    pub struct MatchRequest {
+        /// A regular expression.
+        pub pattern: String,
+        /// The `apply-to` of a policy. Without it, the pattern is that of a permission.
+        #[serde(rename = "apply-to")]
+        pub apply_to?: String,
+        /// The policy's settings, whose keys can exclude queue types. An invalid definition is ignored.
+        pub definition?: Table,
+        /// Whether it is an operator policy. Default: false.
+        pub operator?: bool,
+    }
+
+    /// The queues and exchanges that a pattern matches.
+    pub struct MatchResult {
+        /// The number of queues that match.
+        pub queues: u64,
+        /// The number of queues in the virtual host.
+        pub total_queues: u64,
+        /// The number of exchanges that match.
+        pub exchanges: u64,
+        /// The first five names, with the queues before the exchanges.
+        pub names: Vec<String>,
+    }
+
     /// A runtime parameter of a virtual host.
     pub struct Parameter {
         /// The virtual host. Absent in the definitions of a single vhost.

@@ -93,6 +93,14 @@ objects! {
         pub throttled: bool,
     }
 
+    /// What the virtual hosts and users have of the resources that limits count.
+    pub struct LimitUsage {
+        /// By virtual host, the usage of `max-queues` and `max-connections`. Counts of zero are omitted.
+        pub vhosts: BTreeMap<String, Limits>,
+        /// By user, the usage of `max-connections` and `max-channels`. Without the `monitoring` tag, only the caller's.
+        pub users: BTreeMap<String, Limits>,
+    }
+
     /// The limits of a user.
     pub struct UserLimits {
         /// The user's name.

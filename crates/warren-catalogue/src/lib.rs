@@ -87,7 +87,7 @@ pub use names::{
 };
 pub use new_shards::SHARD_COUNT_MAX;
 pub use password::{AuthError, hash_password};
-pub use policy::{EffectivePolicy, SkipCause, SkippedPolicy, check_policy};
+pub use policy::{EffectivePolicy, PolicyScope, SkipCause, SkippedPolicy, check_policy};
 pub use policy_reach::has_legacy_reach;
 pub use restore::{HELD_LINKS, PAIRED_NAMES, RECOVERED_VHOST, RESTORED_AS, UndeclaredQueue};
 pub use role::role_refusal;

@@ -87,6 +87,10 @@ impl Policy {
             PolicyReach::Legacy => key.legacy_operator,
             PolicyReach::RabbitMq => key.operator.is_some(),
         })?;
+        Self::without_checking_keys(record)
+    }
+
+    fn without_checking_keys(record: PolicyRecord) -> Result<Self, AmqpError> {
         let for_queues = match record.apply_to {
             ApplyTo::Queues | ApplyTo::ClassicQueues | ApplyTo::QuorumQueues | ApplyTo::Streams => true,
             ApplyTo::All | ApplyTo::Exchanges => false,
@@ -172,6 +176,48 @@ impl Policy {
 /// invalid.
 pub fn check_policy(record: PolicyRecord) -> Result<(), AmqpError> {
     Policy::compile(record).map(drop)
+}
+
+/// The objects that a policy matches, whatever other policies exist.
+#[derive(Clone, Debug)]
+pub struct PolicyScope(Policy);
+
+impl PolicyScope {
+    /// Compiles a policy that is still being written, so its definition may be empty or invalid.
+    ///
+    /// # Errors
+    /// Returns a 406 error if the pattern or `apply_to` is invalid.
+    pub fn new(
+        pattern: &str,
+        apply_to: &str,
+        operator: bool,
+        definition: FieldTable,
+    ) -> Result<Self, AmqpError> {
+        let is_valid = check_definition(&definition, |_| true).is_ok();
+        let record = PolicyRecord {
+            vhost: String::new(),
+            name: String::new(),
+            operator,
+            pattern: pattern.to_owned(),
+            apply_to: ApplyTo::parse(apply_to)?,
+            priority: 0,
+            definition: if is_valid { definition } else { FieldTable::default() },
+            reach: PolicyReach::RabbitMq,
+        };
+        Policy::without_checking_keys(record).map(Self)
+    }
+
+    /// Whether the policy matches a queue's name, type and arguments.
+    #[must_use]
+    pub fn has_queue(&self, queue: &QueueSpec) -> bool {
+        !is_exempt(queue) && self.0.mismatch(queue).is_none()
+    }
+
+    /// Whether the policy matches an exchange.
+    #[must_use]
+    pub fn has_exchange(&self, name: &str) -> bool {
+        self.0.applies_to_exchange(name)
+    }
 }
 
 /// A virtual host's policies.

@@ -2,6 +2,7 @@
 // The application shell: cluster health, navigation, login, and the current page.
 
 import { html, nothing, render } from "./vendor/lit-html/lit-html.js";
+import { hasTag, loadAccess } from "./core/access.js";
 import { ApiError, logOut, waitForLogin, needsLogin, send, startSession, watchLogin, whoAmI } from "./core/api.js";
 import { change, count, plural } from "./core/format.js";
 import { Live } from "./core/live.js";
@@ -37,11 +38,11 @@ import { roleBanner } from "./views/standby.js";
  * @property {(responses: any[]) => void} [update] called when a response has changed
  */
 
-/** The menu's groups and pages. `g` followed by a page's letter opens the page. */
-const MENU = /** @type {[group: string, pages: [name: string, label: string, letter: string, tag?: string][]][]} */ ([
+/** The menu's groups and pages. `g` followed by a page's letter opens the page. A page with tags needs one of them. */
+const MENU = /** @type {[group: string, pages: [name: string, label: string, letter: string, ...tags: string[]][]][]} */ ([
   ["Monitor", [["", "Overview", "o"], ["queues", "Queues", "q"], ["exchanges", "Exchanges", "e"], ["find", "Find messages", "m"], ["cluster", "Cluster", "c", "monitoring"], ["timeline", "Timeline", "i"]]],
   ["Clients", [["connections", "Connections", "n"], ["channels", "Channels", "h"], ["consumers", "Consumers", "u"]]],
-  ["Admin", [["users", "Users", "s", "administrator"], ["vhosts", "Virtual hosts", "v"], ["policies", "Policies", "p"], ["limits", "Limits", "l"], ["links", "Shovels and federation", "k", "monitoring"], ["federation-upstreams", "Federation upstreams", "t", "policymaker"], ["parameters", "Parameters", "a", "policymaker"]]],
+  ["Admin", [["users", "Users", "s", "administrator"], ["vhosts", "Virtual hosts", "v"], ["policies", "Policies", "p"], ["limits", "Limits", "l"], ["links", "Shovels and federation", "k", "monitoring", "policymaker"], ["federation-upstreams", "Federation upstreams", "t", "policymaker"], ["parameters", "Parameters", "a", "policymaker"]]],
 ]);
 
 const HEALTH_PATH = "/warren/verdict";
@@ -76,9 +77,6 @@ function refresh() {
   });
 }
 
-/** @param {string} tag */
-const hasTag = (tag) => Boolean(user?.tags.some((own) => own === tag || own === "administrator"));
-
 function updateWatches() {
   if (currentView) live.watch([HEALTH_PATH, ...currentView.watches()]);
 }
@@ -105,11 +103,14 @@ function navigate() {
         if (value === "") created.route.params.delete(key);
         else created.route.params.set(key, value);
       }
+      // A filter field reports its text after a delay, when the user may have opened another page.
+      if (created !== context) return;
       history.replaceState(null, "", href(created.route.parts, created.route.params));
-      if (created === context) updateWatches();
+      updateWatches();
       refresh();
     },
   });
+  void loadAccess(user, route.parts);
   const createView = VIEWS[route.parts[0] ?? ""];
   currentView = createView ? createView(created) : null;
   live.watch([HEALTH_PATH, ...(currentView?.watches() ?? [])], true);
@@ -144,7 +145,7 @@ function layout() {
       <nav aria-label="main navigation">
         <button class="find" @click=${openFinder}>Search <kbd>f</kbd></button>
         ${MENU.map(([group, pages]) => {
-          const shown = pages.filter(([, , , tag]) => !tag || hasTag(tag));
+          const shown = pages.filter(([, , , ...tags]) => tags.length === 0 || tags.some((tag) => hasTag(user, tag)));
           return html`<h2>${group}</h2>
             <ul>${shown.map(([name, label]) => html`<li><a href=${href(name ? [name] : [])} aria-current=${name === section ? "page" : "false"}>${label}</a></li>`)}</ul>`;
         })}

@@ -333,6 +333,17 @@ impl Caller {
             }
     }
 
+    /// Returns whether the user may have a permission on some resource. An external backend decides only single names.
+    pub(crate) fn may_have(&self, permission: Permission) -> bool {
+        match &self.rights {
+            Rights::Internal(granted) => {
+                self.is_operator
+                    || granted.iter().any(|one| !matches!(pattern_of(one, permission), "" | "^$"))
+            }
+            Rights::External(_) => true,
+        }
+    }
+
     /// Requires that a vhost exists and is visible to the user.
     ///
     /// # Errors
@@ -410,13 +421,17 @@ fn wrong_origin(refusal: &OriginRefusal) -> ApiError {
     })
 }
 
+fn pattern_of(granted: &PermissionInfo, permission: Permission) -> &str {
+    match permission {
+        Permission::Configure => &granted.configure,
+        Permission::Read => &granted.read,
+        Permission::Write => &granted.write,
+    }
+}
+
 fn is_covered(granted: &[PermissionInfo], permission: Permission, target: Target<'_>) -> bool {
     let covers = |granted: &PermissionInfo| {
-        let pattern = match permission {
-            Permission::Configure => &granted.configure,
-            Permission::Read => &granted.read,
-            Permission::Write => &granted.write,
-        };
+        let pattern = pattern_of(granted, permission);
         // Patterns are validated when they are set. An invalid one matches nothing.
         Pattern::compile(pattern).is_ok_and(|pattern| pattern.matches(target.name))
     };

@@ -37,6 +37,7 @@ macro_rules! files {
 const FILES: &[File] = files! {
     "app.js"
     "cli/rabbitmqadmin"
+    "core/access.js"
     "core/api.js"
     "core/arguments.js"
     "core/browse.js"
@@ -85,6 +86,7 @@ const FILES: &[File] = files! {
     "views/history.js"
     "views/limits.js"
     "views/links.js"
+    "views/matches.js"
     "views/messages.js"
     "views/overview.js"
     "views/parameters.js"
@@ -101,6 +103,7 @@ const FILES: &[File] = files! {
     "views/standby.js"
     "views/streams.js"
     "views/timeline.js"
+    "views/topics.js"
     "views/undo.js"
     "views/upstreams.js"
     "views/users.js"

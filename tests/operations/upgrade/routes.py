@@ -172,6 +172,10 @@ READ = [
     "/global-parameters/mine",
     "/vhost-limits",
     "/vhost-limits/shop",
+    "/warren/limit-usage",
+    "/warren/access",
+    "/warren/access/queues/%2F/orders",
+    "/warren/access/exchanges/%2F/post",
     "/user-limits",
     "/user-limits/anna",
     "/definitions",
@@ -243,6 +247,7 @@ SCHEDULED_JOB = JOB | {"properties": {"headers": {"x-opt-delivery-time": 2**42, 
 
 UNMAKE: list[tuple[str, Any]] = [
     ("POST /warren/route", {"vhost": "/", "exchange": "post", "routing_key": "a.b", "headers": {}}),
+    ("POST /warren/matches/%2F", {"pattern": "^o", "apply-to": "queues"}),
     ("DELETE /warren/queues/%2F/orders/messages/{position}", None),
     ("POST /warren/queues/%2F/orders/move", {"to": {"exchange": "", "routing_key": "letters"}, "copy": True}),
     ("PUT /queues/%2F/jobs", {"durable": True, "arguments": {"x-group-by": "routing-key"}}),

@@ -3,6 +3,13 @@
 
 import { parseResponse, stringify } from "./json.js";
 
+/** RabbitMQ's reasons that do not explain themselves. The server has already removed the Erlang terms from the others. */
+const REASONS = new Map([
+  ["Not Found", "The object does not exist. It may have been deleted."],
+  ["Not monitor user", "Access refused: this needs the monitoring tag."],
+  ["Not administrator user", "Access refused: this needs the administrator tag."],
+]);
+
 /** An error response. It does not extend `Error`, whose `name` would make it look like a queue. */
 export class ApiError {
   /** @param {number} status
@@ -10,7 +17,7 @@ export class ApiError {
    * @param {any} [preview] the new plan, if the request's plan has changed */
   constructor(status, message, preview) {
     this.status = status;
-    this.message = message;
+    this.message = REASONS.get(message) ?? message;
     this.preview = preview;
   }
 }

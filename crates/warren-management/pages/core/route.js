@@ -22,7 +22,9 @@ function decoded(text) {
  */
 export function parse(hash) {
   const [path = "", query = ""] = hash.replace(/^#?\/?/, "").split(/\?(.*)/s);
-  return { parts: path === "" ? [] : path.split("/").map(decoded), params: new URLSearchParams(query) };
+  const params = new URLSearchParams(query);
+  for (const [key, value] of [...params]) if (/(^|_)page$/.test(key) && !/^[1-9]\d{0,8}$/.test(value)) params.delete(key);
+  return { parts: path === "" ? [] : path.split("/").map(decoded), params };
 }
 
 /**

@@ -81,12 +81,14 @@ export const head = (title, { above = nothing, tools = nothing, note = nothing }
 export function loaded(response, view) {
   if (response === undefined) return html`<div class="loading" role="status" aria-label="loading"></div>`;
   if (response instanceof ApiError) {
-    return response.status === 404
-      ? empty("Not found", "The object does not exist. It may have been deleted.")
-      : empty("Request failed", response.message);
+    return empty(response.status === 404 ? "Not found" : "Request failed", response.message);
   }
   return view(response);
 }
+
+/** Whether a response shows that its object does not exist, or that the user may not see it.
+ * @param {unknown} response */
+export const isAbsent = (response) => response instanceof ApiError && (response.status === 404 || response.status === 401);
 
 /** A table of arguments, properties or headers.
  * @param {Record<string, unknown>} table */

@@ -87,11 +87,11 @@ async function retire(context, queue) {
 
 /** @param {Context} context
  * @param {any} queue */
-export const alterButton = (context, queue) => (queue?.name && !queue.exclusive && !queue.internal ? html`<button data-write @click=${() => alterQueue(context, queue)}>Alter …</button>` : nothing);
+export const alterButton = (context, queue) => (queue?.name && !queue.exclusive && !queue.internal ? html`<button data-write="configure" @click=${() => alterQueue(context, queue)}>Alter …</button>` : nothing);
 
 /** @param {Context} context
  * @param {any} queue */
 export const oldDeclarations = (context, queue) =>
   queue.old_declarations
-    ? card("Old declarations", declarationTable(queue.old_declarations), { tools: html`<button data-write class="quiet" @click=${() => retire(context, queue)}>Retire …</button>` })
+    ? card("Old declarations", declarationTable(queue.old_declarations), { tools: html`<button data-write="configure" class="quiet" @click=${() => retire(context, queue)}>Retire …</button>` })
     : nothing;

@@ -25,7 +25,7 @@ export const channelColumns = [
 export function channels(context) {
   return {
     title: "Channels",
-    watches: () => [listPath("/channels", context.route.params)],
+    watches: () => [listPath("/channels", context.route.params, { search_fields: "connection_details.peer_host:connection_details.peer_port,user" })],
     view: ([found]) => html`
       ${head("Channels")}
       <div class="filters">${searchField(context.route.params.get("search") ?? "", "Filter by address or user", (search) => context.set({ search, page: "" }))}</div>

@@ -69,7 +69,7 @@ export function cluster(context) {
     },
     view: ([nodes, shards]) => html`
       ${head("Cluster", { note: Array.isArray(shards) ? summary(shards) : nothing })}
-      ${loaded(nodes, (/** @type {any[]} */ list) => html`<div class="nodes">${(requested ? list.filter(({ name }) => name === requested) : list).map((node) => card(node.name, html`
+      ${loaded(nodes, (/** @type {any[]} */ list) => requested && !list.some(({ name }) => name === requested) ? empty("Not found", `The cluster has no node ${requested}.`) : html`<div class="nodes">${(requested ? list.filter(({ name }) => name === requested) : list).map((node) => card(node.name, html`
         ${node.duty === "full" ? nothing : html`<div class="gauge"><span>Replicas moved</span><b>${count((before.get(node.name) ?? 0) - node.replicas)} of ${count(before.get(node.name) ?? 0)}</b>${bar((before.get(node.name) ?? 0) - node.replicas, before.get(node.name) ?? 0, { warn: 2, label: "replicas moved" })}</div>`}
         ${facts([
           ["Shard leaders", count(node.shards_led)],

@@ -2,40 +2,23 @@
 // The list of client connections.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
+import { hasTag } from "../core/access.js";
 import { send } from "../core/api.js";
-import { bytes, count, plural, time } from "../core/format.js";
+import { UNKNOWN, bytes, count, plural, time } from "../core/format.js";
 import { href, path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
+import { connectionFields } from "../ui/finder.js";
 import { badge, empty, head, loaded, state } from "../ui/parts.js";
 import { chooseColumns, pager, searchField, table } from "../ui/table.js";
 import { listPath } from "./exchanges.js";
 
-/** Computes data rates from consecutive responses, because the server reports only byte totals. */
-export class DataRates {
-  /** @type {Map<string, { at: number, received: number, sent: number, in: number, out: number }>} */ #last = new Map();
+/** @param {{ rate: number } | undefined} details */
+export const dataRate = (details) => (details ? `${bytes(details.rate)}/s` : UNKNOWN);
 
-  /** @param {any[]} connections */
-  update(connections) {
-    const at = Date.now();
-    const next = new Map();
-    for (const { name, recv_oct: received, send_oct: sent } of connections) {
-      const last = this.#last.get(name);
-      const elapsed = last ? (at - last.at) / 1000 : 0;
-      // A change to another resource also triggers an update. Unchanged totals then do not mean a rate of zero.
-      const isSame = last && received === last.received && sent === last.sent && elapsed < 4;
-      if (last && (isSame || elapsed < 1)) next.set(name, last);
-      else next.set(name, { at, received, sent, in: last ? (received - last.received) / elapsed : NaN, out: last ? (sent - last.sent) / elapsed : NaN });
-    }
-    this.#last = next;
-  }
-
-  /** @param {string} name
-   * @param {"in" | "out"} direction */
-  of(name, direction) {
-    const bytesPerSecond = this.#last.get(name)?.[direction];
-    return bytesPerSecond === undefined || Number.isNaN(bytesPerSecond) ? "–" : `${bytes(bytesPerSecond)}/s`;
-  }
-}
+/** Only administrators may close the connections of other users.
+ * @param {import("../core/api.js").User} user
+ * @param {any} connection */
+export const mayClose = (user, connection) => hasTag(user, "administrator") || connection.user === user.name;
 
 /** A connection's state, with the reason if it is blocked or slow. @param {any} connection */
 export const connectionState = ({ state: status, send_pend }) =>
@@ -58,20 +41,19 @@ export const closeConnections = (names, title = `Close ${plural(names.length, "c
 /** @param {import("../app.js").Context} context
  * @returns {import("../app.js").View} */
 export function connections(context) {
-  const dataRates = new DataRates();
   /** @type {Set<string>} */
   const selected = new Set();
   /** @type {import("../ui/table.js").Column<any>[]} */
   const all = [
-    { key: "name", label: "Name", sort: "name", cell: ({ name, user_provided_name, peer_host, peer_port }) => html`<a href=${href(["connections", name])} title=${name}><b>${user_provided_name || `${peer_host}:${peer_port}`}</b></a>${user_provided_name ? html`<small>${peer_host}:${peer_port}</small>` : nothing}` },
+    { key: "name", label: "Name", sort: "user_provided_name|name", cell: ({ name, user_provided_name, peer_host, peer_port }) => html`<a href=${href(["connections", name])} title=${name}><b>${user_provided_name || `${peer_host}:${peer_port}`}</b></a>${user_provided_name ? html`<small>${peer_host}:${peer_port}</small>` : nothing}` },
     { key: "user", label: "User name", sort: "user", cell: ({ user, vhost }) => html`${user}${vhost === "/" ? nothing : html` <small>${vhost}</small>`}` },
     { key: "state", label: "State", sort: "state", wide: true, cell: connectionState },
     { key: "protocol", label: "Protocol", wide: true, cell: ({ protocol }) => protocol },
     { key: "tls", label: "TLS", wide: true, cell: ({ ssl, ssl_protocol }) => (ssl ? badge(ssl_protocol) : "no") },
     { key: "node", label: "Node", sort: "node", wide: true, cell: ({ node }) => node },
     { key: "channels", label: "Channels", number: true, wide: true, sort: "channels", cell: ({ channels }) => count(channels) },
-    { key: "in", label: "From client", number: true, sort: "recv_oct", cell: ({ name }) => dataRates.of(name, "in") },
-    { key: "out", label: "To client", number: true, wide: true, sort: "send_oct", cell: ({ name }) => dataRates.of(name, "out") },
+    { key: "in", label: "From client", number: true, sort: "recv_oct_details.rate", cell: ({ recv_oct_details }) => dataRate(recv_oct_details) },
+    { key: "out", label: "To client", number: true, wide: true, sort: "send_oct_details.rate", cell: ({ send_oct_details }) => dataRate(send_oct_details) },
     { key: "since", label: "Connected at", number: true, wide: true, hidden: true, sort: "connected_at", cell: ({ connected_at }) => time(connected_at) },
   ];
   const close = async () => {
@@ -82,8 +64,7 @@ export function connections(context) {
   };
   return {
     title: "Connections",
-    watches: () => [listPath("/connections", context.route.params)],
-    update: ([found]) => found?.items && dataRates.update(found.items),
+    watches: () => [listPath("/connections", context.route.params, { search_fields: connectionFields(context.route.params.get("search") ?? "") })],
     view: ([found]) => {
       const { columns, chooser } = chooseColumns("connections", all, context.refresh);
       return html`
@@ -91,7 +72,7 @@ export function connections(context) {
         <div class="filters">${searchField(context.route.params.get("search") ?? "", "Filter by name, user or address", (search) => context.set({ search, page: "" }))}${chooser}</div>
         ${selected.size > 0 ? html`<div class="selection-bar" role="status"><b>${plural(selected.size, "connection")} selected</b><button data-write class="danger" @click=${close}>Force close …</button></div>` : nothing}
         ${loaded(found, (page) => html`
-          ${table({ label: "connections", columns, rows: page.items, key: ({ name }) => name, params: context.route.params, set: context.set, selected, onSelect: context.refresh, empty: page.total_count === 0 ? empty("No connections", "Clients can connect to any node of the cluster.") : empty("No connections match the filter") })}
+          ${table({ label: "connections", columns, rows: page.items, key: ({ name }) => name, params: context.route.params, set: context.set, selected: page.items.every((/** @type {any} */ item) => mayClose(context.user, item)) ? selected : undefined, onSelect: context.refresh, empty: page.total_count === 0 ? empty("No connections", "Clients can connect to any node of the cluster.") : empty("No connections match the filter") })}
           <div class="under">${pager(page, "connection", context.set)}</div>
         `)}
       `;

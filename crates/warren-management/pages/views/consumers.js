@@ -1,12 +1,14 @@
 // @ts-check
 // The list of consumers.
 
-import { html } from "../vendor/lit-html/lit-html.js";
+import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { count, duration } from "../core/format.js";
 import { href } from "../core/route.js";
 import { badge, empty, head, loaded, state } from "../ui/parts.js";
 import { pager, searchField, table } from "../ui/table.js";
 import { listPath } from "./exchanges.js";
+
+const SEARCH_FIELDS = "queue.name,queue.vhost,consumer_tag,channel_details.user_provided_name,channel_details.peer_host:channel_details.peer_port,channel_details.user";
 
 /** Stream protocol consumers have no channel. @param {any} consumer */
 const isStreamConsumer = ({ channel_details }) => channel_details.name === "";
@@ -29,11 +31,14 @@ function connection({ channel_details: { connection_name, user_provided_name, pe
   return html`<a href=${href(["connections", connection_name])}>${user_provided_name || address}</a><small>${user_provided_name ? `${address}, ` : ""}user ${user}</small>`;
 }
 
+/** @param {any} consumer */
+const queueLink = ({ queue }) => html`<a href=${href(["queues", queue.vhost, queue.name])}><b>${queue.name}</b></a>${queue.vhost === "/" ? nothing : html`<small>${queue.vhost}</small>`}`;
+
 /** @type {import("../ui/table.js").Column<any>[]} */
 export const consumerColumns = [
-  { key: "queue", label: "Queue", sort: "queue.name", cell: ({ queue }) => html`<a href=${href(["queues", queue.vhost, queue.name])}><b>${queue.name}</b></a>` },
-  { key: "tag", label: "Consumer tag", sort: "consumer_tag", cell: ({ consumer_tag }) => html`<code>${consumer_tag}</code>` },
-  { key: "connection", label: "Connection", sort: "channel_details.connection_name", wide: true, cell: connection },
+  { key: "queue", label: "Queue", sort: "queue.name", wide: true, cell: queueLink },
+  { key: "tag", label: "Consumer tag", sort: "consumer_tag", cell: (consumer) => html`<div class="narrow">${queueLink(consumer)}</div><code>${consumer.consumer_tag}</code><div class="narrow">${connection(consumer)}</div>` },
+  { key: "connection", label: "Connection", sort: "channel_details.user_provided_name|channel_details.connection_name", wide: true, cell: connection },
   { key: "activity", label: "Activity status", sort: "activity_status", wide: true, cell: activity },
   { key: "mode", label: "Mode", wide: true, cell: mode },
   { key: "prefetch", label: "Prefetch count", sort: "prefetch_count", number: true, wide: true, cell: (consumer) => (isStreamConsumer(consumer) ? "–" : consumer.prefetch_count || "unlimited") },
@@ -46,10 +51,10 @@ export const consumerColumns = [
 export function consumers(context) {
   return {
     title: "Consumers",
-    watches: () => [listPath("/consumers", context.route.params)],
+    watches: () => [listPath("/consumers", context.route.params, { search_fields: SEARCH_FIELDS })],
     view: ([found]) => html`
       ${head("Consumers")}
-      <div class="filters">${searchField(context.route.params.get("search") ?? "", "Filter by queue or consumer tag", (search) => context.set({ search, page: "" }))}</div>
+      <div class="filters">${searchField(context.route.params.get("search") ?? "", "Filter by queue, tag or connection", (search) => context.set({ search, page: "" }))}</div>
       ${loaded(found, (page) => html`
         ${table({ label: "consumers", columns: consumerColumns, rows: page.items, key: consumerKey, params: context.route.params, set: context.set, empty: page.total_count === 0 ? empty("No consumers") : empty("No consumers match the filter") })}
         <div class="under">${pager(page, "consumer", context.set)}</div>

@@ -74,7 +74,7 @@ export class DeletedQueues {
         { key: "deleted", label: "Deleted", cell: ({ deleted_at }) => time(deleted_at) },
         { key: "user", label: "Deleted by", cell: ({ deleted_by }) => html`<span class="user-key">${deleted_by ?? UNKNOWN}</span>` },
         { key: "expires", label: "Restorable until", cell: ({ expires_at }) => time(Number(expires_at)) },
-        { key: "tools", label: "", cell: (queue) => html`<div class="tools"><button data-write class="quiet" aria-label="restore queue ${queue.name}" @click=${() => this.#restore(queue)}>Restore …</button></div>` },
+        { key: "tools", label: "", cell: (queue) => html`<div class="tools"><button data-write="configure" class="quiet" aria-label="restore queue ${queue.name}" @click=${() => this.#restore(queue)}>Restore …</button></div>` },
       ],
     });
     return card("Recently deleted", html`<div class="labelled">${list}</div>`, { tools: pager(response, "deleted queue", turn) });

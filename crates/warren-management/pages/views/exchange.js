@@ -3,11 +3,12 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
-import { formatValue, rate, plural } from "../core/format.js";
+import { count, formatValue, rate, plural } from "../core/format.js";
 import { exchangeInPath, href, path } from "../core/route.js";
 import { Samples } from "../core/samples.js";
 import { openDialog, errorMessage, valuesOf } from "../ui/dialog.js";
-import { badge, card, empty, head, loaded } from "../ui/parts.js";
+import { badge, card, empty, head, isAbsent, loaded } from "../ui/parts.js";
+import { pager, searchField } from "../ui/table.js";
 import { tableField, parseTable } from "./create.js";
 import { exchangeFeatures } from "./exchanges.js";
 import { publishDialog } from "./publish.js";
@@ -31,7 +32,14 @@ export function exchange(context) {
   const [, vhost = "/", part = ""] = context.route.parts;
   const name = part === "amq.default" ? "" : part;
   const apiPath = path("exchanges", vhost, exchangeInPath(name));
-  const bindings = (/** @type {string} */ of, /** @type {string} */ end) => `${path("exchanges", vhost, exchangeInPath(of))}/bindings/${end}?page=1&page_size=${MAX_BINDINGS}`;
+  const param = (/** @type {string} */ key) => context.route.params.get(key) ?? "";
+  /** @param {string} of
+   * @param {"source" | "destination"} end */
+  const bindings = (of, end, page = "", search = "") => {
+    const search_fields = `routing_key,${end === "source" ? "destination" : "source"}`;
+    const query = new URLSearchParams({ page: page || "1", page_size: String(MAX_BINDINGS), clamp_page: "true", search, search_fields });
+    return `${path("exchanges", vhost, exchangeInPath(of))}/bindings/${end}?${query}`;
+  };
   /** @type {string[]} */
   let boundExchanges = [];
   /** @type {RoutingResult | null} */
@@ -94,26 +102,39 @@ export function exchange(context) {
   const isOnRoute = (item) =>
     Boolean(routing?.path.some((step) => step.source === item.source && step.destination === item.destination && step.routing_key === item.routing_key && step.destination_type === item.destination_type));
 
-  /** @param {any} page
+  /** @param {string} of the exchange whose bindings `page` lists
+   * @param {any} page
    * @param {any[]} nested the bindings of the exchanges in `boundExchanges`
    * @returns {unknown} */
-  const tree = (page, nested) => html`<ul class="routes">
+  const tree = (of, page, nested) => html`<ul class="routes">
     ${page.items.map((/** @type {Binding} */ item) => {
       const index = item.destination_type === "exchange" ? boundExchanges.indexOf(item.destination) : -1;
       const target = item.destination_type === "queue" ? ["queues", vhost, item.destination] : ["exchanges", vhost, item.destination];
       return html`<li class=${isOnRoute(item) ? "taken" : ""}>
         <span class="key">${item.routing_key || (Object.keys(item.arguments).length ? nothing : "(no routing key)")}${Object.keys(item.arguments).length ? html` <small>${formatValue(item.arguments)}</small>` : nothing}</span>
         <a class="target ${item.destination_type}" href=${href(target)}>${item.destination}</a>
-        ${item.source === name ? html`<button data-write class="quiet" aria-label="unbind ${item.destination}" @click=${() => unbind(item)}>×</button>` : nothing}
-        ${index >= 0 && nested[index]?.items?.length ? tree(nested[index], []) : nothing}
+        ${item.source === name ? html`<button data-write="read" class="quiet" aria-label="unbind ${item.destination}" @click=${() => unbind(item)}>×</button>` : nothing}
+        ${index >= 0 && nested[index]?.items?.length ? tree(item.destination, nested[index], []) : nothing}
       </li>`;
     })}
-    ${page.total_count > MAX_BINDINGS ? html`<li class="more">and ${page.total_count - MAX_BINDINGS} more</li>` : nothing}
+    ${of !== name && page.total_count > MAX_BINDINGS ? html`<li class="more"><a href=${href(["exchanges", vhost, of], { page: "2" })}>and ${count(page.total_count - MAX_BINDINGS)} more</a></li>` : nothing}
   </ul>`;
+
+  /** The filter and the pagers, for an exchange whose bindings do not fit on one page.
+   * @param {any} from
+   * @param {any} to */
+  const bindingFilters = (from, to) =>
+    from.total_count > MAX_BINDINGS || to?.total_count > MAX_BINDINGS || param("search")
+      ? html`<div class="filters">
+          ${searchField(param("search"), "Filter by name or routing key", (search) => context.set({ search, page: "", sources_page: "" }))}
+          ${to?.total_count > 0 ? pager(to, "incoming binding", ({ page = "" }) => context.set({ sources_page: page })) : nothing}
+          ${pager(from, "outgoing binding", context.set)}
+        </div>`
+      : nothing;
 
   return {
     title: name || "default exchange",
-    watches: () => (name === "" ? [apiPath] : [apiPath, bindings(name, "source"), bindings(name, "destination"), ...boundExchanges.map((item) => bindings(item, "source"))]),
+    watches: () => (name === "" ? [apiPath] : [apiPath, bindings(name, "source", param("page"), param("search")), bindings(name, "destination", param("sources_page"), param("search")), ...boundExchanges.map((item) => bindings(item, "source"))]),
     update: ([exchange, from]) => {
       if (exchange?.type) samples.add(exchange);
       /** @type {Binding[]} */
@@ -125,9 +146,19 @@ export function exchange(context) {
       ${head(name || "Default exchange", {
         above: html`<a href=${href(["exchanges"])}>Exchanges</a> in ${vhost}`,
         note: exchange?.type ? html`${badge(exchange.type)} ${exchangeFeatures(exchange)}` : nothing,
-        tools: name === "" ? nothing : html`<button data-write @click=${() => publishDialog(context, vhost, name)}>Publish message …</button>${name.startsWith("amq.") ? nothing : html`<button data-write class="danger" @click=${remove}>Delete …</button>`}`,
+        tools: name === "" || isAbsent(exchange) ? nothing : html`<button data-write="publish" @click=${() => publishDialog(context, vhost, name)}>Publish message …</button>${name.startsWith("amq.") ? nothing : html`<button data-write="configure" class="danger" @click=${remove}>Delete …</button>`}`,
       })}
-      ${card("Message rates", exchange?.message_stats ? html`<warren-plot .plot=${samples.plot(RATES, rate)}></warren-plot>` : empty("Currently idle"))}
+      ${loaded(exchange, () => details(exchange, from, to, nested))}
+    `,
+  };
+
+  /** @param {any} exchange
+   * @param {any} from
+   * @param {any} to
+   * @param {any[]} nested */
+  function details(exchange, from, to, nested) {
+    return html`
+      ${card("Message rates", exchange.message_stats ? html`<warren-plot .plot=${samples.plot(RATES, rate)}></warren-plot>` : empty("Currently idle"))}
       ${card("Test routing", html`
         <form class="route-test" @submit=${route}>
           <label>Routing key <input name="key" autocomplete="off" /></label>
@@ -141,11 +172,11 @@ export function exchange(context) {
       `)}
       ${name === ""
         ? card("Bindings", empty("Routes each message to the queue named by its routing key", "The default exchange cannot have explicit bindings."))
-        : loaded(from, () => card("Bindings", html`<div class="diagram">
+        : loaded(from, () => card("Bindings", html`${bindingFilters(from, to)}<div class="diagram">
             ${to?.items?.length ? html`<ul class="sources">${to.items.map((/** @type {Binding} */ item) => html`<li><a class="target exchange" href=${href(["exchanges", vhost, exchangeInPath(item.source)])}>${item.source}</a><span class="key">${item.routing_key}</span></li>`)}</ul>` : nothing}
             <span class="target exchange here">${name}</span>
-            ${from.items.length ? tree(from, nested) : empty("No bindings", "Messages published to this exchange are unroutable.")}
-          </div>`, { tools: html`<button data-write @click=${bind}>Add binding …</button>`, note: exchange?.arguments?.["alternate-exchange"] ? `alternate exchange: ${exchange.arguments["alternate-exchange"]}` : nothing }))}
-    `,
-  };
+            ${from.items.length ? tree(name, from, nested) : from.total_count > 0 ? empty("No bindings match the filter") : empty("No bindings", "Messages published to this exchange are unroutable.")}
+          </div>`, { tools: html`<button data-write="read" @click=${bind}>Add binding …</button>`, note: exchange?.arguments?.["alternate-exchange"] ? `alternate exchange: ${exchange.arguments["alternate-exchange"]}` : nothing }))}
+    `;
+  }
 }

@@ -4,7 +4,7 @@
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { rate } from "../core/format.js";
 import { exchangeInPath, href, path } from "../core/route.js";
-import { badge, empty, head, loaded } from "../ui/parts.js";
+import { badge, empty, head, isAbsent, loaded } from "../ui/parts.js";
 import { pager, searchField, table } from "../ui/table.js";
 import { createExchange } from "./create.js";
 
@@ -13,7 +13,7 @@ import { createExchange } from "./create.js";
  * @param {URLSearchParams} params
  * @param {Record<string, string>} [others] */
 export function listPath(path, params, others = {}) {
-  const query = new URLSearchParams({ page: "1", page_size: "100", ...others });
+  const query = new URLSearchParams({ page: "1", page_size: "100", clamp_page: "true", ...others });
   for (const key of ["page", "name", "search", "sort", "sort_reverse"]) {
     const value = params.get(key);
     if (value) query.set(key, value);
@@ -49,7 +49,7 @@ export function exchanges(context) {
     title: "Exchanges",
     watches: () => [listPath(vhost ? path("exchanges", vhost) : "/exchanges", context.route.params)],
     view: ([found]) => html`
-      ${head("Exchanges", { above: vhost, tools: html`<button data-write class="main" @click=${() => createExchange(context, vhost)}>Add a new exchange</button>` })}
+      ${head("Exchanges", { above: vhost, tools: isAbsent(found) ? nothing : html`<button data-write="configure" class="main" @click=${() => createExchange(context, vhost)}>Add a new exchange</button>` })}
       <div class="filters">${searchField(context.route.params.get("name") ?? "", "Filter by name", (name) => context.set({ name, page: "" }))}</div>
       ${loaded(found, (page) => html`
         ${table({

@@ -116,7 +116,7 @@ export class Groups {
         <select class="narrow" aria-label="sort order" @change=${select("sort")}>
           ${Object.entries(ORDERS).map(([name, label]) => html`<option value=${name} .selected=${sort === name}>${label}</option>`)}
         </select>
-        <div class="tools"><button data-write @click=${() => this.#pauseByKey()}>Pause a group …</button><button data-write @click=${() => this.#limit()}>Limit a group …</button></div>
+        <div class="tools"><button data-write="configure" @click=${() => this.#pauseByKey()}>Pause a group …</button><button data-write="configure" @click=${() => this.#limit()}>Limit a group …</button></div>
       </div>
       ${loaded(response, (list) => this.#list(list, sort))}
     `;
@@ -160,9 +160,9 @@ export class Groups {
       if (await reportResult(send("PUT", `${this.#path}/${action}`, { key_base64: group.key_base64 }), `Group ${text} ${done}`)) this.#context.reload();
     };
     return html`<div class="tools">
-      <button data-write class="quiet" aria-label="${action} group ${text}" @click=${toggle}>${label}</button>
-      <button data-write class="quiet" aria-label="limits of group ${text}" @click=${() => this.#limit(group)}>Limits …</button>
-      <button data-write class="quiet" aria-label="purge group ${text}" @click=${() => this.#purge(group)}>Purge …</button>
+      <button data-write="configure" class="quiet" aria-label="${action} group ${text}" @click=${toggle}>${label}</button>
+      <button data-write="configure" class="quiet" aria-label="limits of group ${text}" @click=${() => this.#limit(group)}>Limits …</button>
+      <button data-write="read" class="quiet" aria-label="purge group ${text}" @click=${() => this.#purge(group)}>Purge …</button>
     </div>`;
   }
 

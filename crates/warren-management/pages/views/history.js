@@ -176,7 +176,7 @@ export class QueueHistory {
         ? placeholder()
         : html`<div class="under">
               <button data-write @click=${run(this.#filter.parked ? returnDialog : replayDialog)}>${this.#filter.parked ? "Return" : "Replay"} ${which} …</button>
-              <button data-write class="danger" @click=${run(eraseDialog)}>Erase ${which} …</button>
+              <button data-write="configure" class="danger" @click=${run(eraseDialog)}>Erase ${which} …</button>
             </div>
             <ol class="message-list">${this.#list.map((entry) => this.#entry(entry))}</ol>`}
       <div class="under">

@@ -3,11 +3,11 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { get, send } from "../core/api.js";
-import { count } from "../core/format.js";
+import { UNKNOWN, bytes, count } from "../core/format.js";
 import { parseNumber } from "../core/json.js";
 import { path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
-import { card, empty, head, loaded } from "../ui/parts.js";
+import { bar, card, empty, head, loaded, state } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 
 const KINDS = /** @type {const} */ ({
@@ -22,15 +22,29 @@ const EFFECTS = {
   "max-publish-rate": "Publishers are slowed to this many messages per second across the cluster.",
 };
 
-/** Returns the current usage of a limited resource.
+const USAGE_PATH = "/warren/limit-usage";
+
+/** Returns how many queues, connections or channels an owner has, or `null` if that is not known.
+ * @param {any} usage the response of `USAGE_PATH`
  * @param {"vhost" | "user"} kind
  * @param {string} owner
  * @param {string} limit
- * @returns {Promise<number>} */
-async function usage(kind, owner, limit) {
-  if (limit === "max-queues") return (await get(`/warren/queues?page=1&page_size=1&vhost=${encodeURIComponent(owner)}`)).filtered_count;
-  const list = await get(kind === "vhost" ? path("vhosts", owner, "connections") : limit === "max-channels" ? "/channels?columns=user" : "/connections?columns=user");
-  return kind === "vhost" ? list.length : list.filter((/** @type {any} */ { user }) => user === owner).length;
+ * @returns {number | null} */
+function counted(usage, kind, owner, limit) {
+  const owners = usage?.[`${kind}s`];
+  if (!owners || EFFECTS[limit]) return null;
+  return (Object.hasOwn(owners, owner) ? owners[owner][limit] : null) ?? 0;
+}
+
+/** @param {{ limit: string, value: number, used: number | null, quota?: { bytes: number, blocked_by?: string, throttled: boolean } }} row */
+function usageCell({ limit, value, used, quota }) {
+  if (quota?.blocked_by === limit && limit === "max-publish-rate") return state("bad", "Publishers blocked");
+  if (limit === "max-publish-rate") return quota?.throttled ? state("warn", "Publishers slowed") : UNKNOWN;
+  const [amount, format] = limit === "max-bytes" ? [quota?.bytes ?? null, bytes] : [used, count];
+  if (amount === null) return UNKNOWN;
+  const text = `${format(amount)} of ${format(value)}`;
+  const warning = quota?.blocked_by === limit ? state("bad", "Publishers blocked") : amount >= value ? state("warn", "Limit reached") : nothing;
+  return html`<span class="limit">${text}</span> ${warning}${bar(amount, value, { label: text })}`;
 }
 
 /** @param {import("../app.js").Context} context
@@ -44,21 +58,14 @@ export function limits(context) {
   const edit = async (kind, owner, limit, value) => {
     const { list, of, limits: limitNames } = KINDS[kind];
     const owners = (await get(list)).map((/** @type {any} */ { name }) => name);
-    /** @type {Map<string, number | null>} */
-    const usages = new Map();
+    const usage = await get(USAGE_PATH).catch(() => null);
     const succeeded = await openDialog({
       title: owner ? `Edit limit for ${owner}` : "Add a limit",
-      body: (values, refresh) => {
-        const [of, what] = [values.owner, values.limit];
-        const key = JSON.stringify([of, what]);
-        const effect = EFFECTS[what ?? ""];
-        if (of !== undefined && what !== undefined && !effect && !usages.has(key)) {
-          usages.set(key, null);
-          usage(kind, of, what).then((number) => (usages.set(key, number), refresh()), () => {});
-        }
-        const current = usages.get(key);
+      body: (values) => {
+        const effect = EFFECTS[values.limit ?? ""];
+        const current = counted(usage, kind, values.owner ?? "", values.limit ?? "");
         return html`
-          <label>${kind === "vhost" ? "Virtual host" : "User"} <select name="owner">${owners.map((/** @type {string} */ name) => html`<option ?selected=${name === owner}>${name}</option>`)}</select></label>
+          <label>${kind === "vhost" ? "Virtual host" : "User"} <select name="owner">${owners.map((/** @type {string} */ name) => html`<option value=${name} ?selected=${name === owner}>${name}</option>`)}</select></label>
           <label>Limit <select name="limit">${limitNames.map((name) => html`<option ?selected=${name === limit}>${name}</option>`)}</select></label>
           <label>Value <input name="value" type="number" min="0" required value=${value ?? nothing} /></label>
           ${effect ? html`<p class="effect">${effect}</p>` : nothing}
@@ -72,10 +79,11 @@ export function limits(context) {
     if (succeeded) context.reload();
   };
   /** @param {"vhost" | "user"} kind
-   * @param {any} found */
-  const list = (kind, found) =>
+   * @param {any} found
+   * @param {any} usage */
+  const list = (kind, found, usage) =>
     loaded(found, (/** @type {any[]} */ all) => {
-      const rows = all.flatMap((item) => Object.entries(item.value).map(([limit, value]) => ({ owner: /** @type {string} */ (item[kind]), limit, value: Number(value) })));
+      const rows = all.flatMap((item) => Object.entries(item.value).map(([limit, value]) => ({ owner: /** @type {string} */ (item[kind]), limit, value: Number(value), used: counted(usage, kind, item[kind], limit), quota: item.usage })));
       return table({
         label: KINDS[kind].title,
         rows,
@@ -85,6 +93,7 @@ export function limits(context) {
           { key: "owner", label: "Name", cell: ({ owner }) => html`<b>${owner}</b>` },
           { key: "limit", label: "Limit", cell: ({ limit }) => limit },
           { key: "value", label: "Value", cell: ({ value }) => count(value) },
+          { key: "usage", label: "Usage", cell: usageCell },
           { key: "tools", label: "", cell: ({ owner, limit, value }) => (isAdministrator ? html`<div class="tools"><button data-write class="quiet" @click=${() => edit(kind, owner, limit, value)}>Edit …</button><button data-write class="quiet" @click=${() => clear(kind, owner, limit)}>Clear …</button></div>` : nothing) },
         ],
       });
@@ -98,11 +107,11 @@ export function limits(context) {
   };
   return {
     title: "Limits",
-    watches: () => ["/vhost-limits", ...(isAdministrator ? ["/user-limits"] : [])],
-    view: ([vhosts, users]) => html`
+    watches: () => [USAGE_PATH, "/vhost-limits", ...(isAdministrator ? ["/user-limits"] : [])],
+    view: ([usage, vhosts, users]) => html`
       ${head("Limits")}
-      ${card("Virtual host limits", list("vhost", vhosts), { tools: isAdministrator ? html`<button data-write @click=${() => edit("vhost")}>Add …</button>` : nothing })}
-      ${isAdministrator ? card("User limits", list("user", users), { tools: html`<button data-write @click=${() => edit("user")}>Add …</button>` }) : nothing}
+      ${card("Virtual host limits", list("vhost", vhosts, usage), { tools: isAdministrator ? html`<button data-write @click=${() => edit("vhost")}>Add …</button>` : nothing })}
+      ${isAdministrator ? card("User limits", list("user", users, usage), { tools: html`<button data-write @click=${() => edit("user")}>Add …</button>` }) : nothing}
     `,
   };
 }

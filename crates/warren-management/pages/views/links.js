@@ -2,8 +2,10 @@
 // The status of shovels and federation links.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
+import { hasTag } from "../core/access.js";
 import { get, send } from "../core/api.js";
-import { plural } from "../core/format.js";
+import { UNKNOWN, plural } from "../core/format.js";
+import { maskPasswords } from "../core/passwords.js";
 import { path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 import { card, empty, head, loaded, state } from "../ui/parts.js";
@@ -17,7 +19,7 @@ import { vhostField } from "./create.js";
  * @param {string | undefined} reason
  * @param {string} [blocked] */
 const linkState = (status, reason, blocked) => html`${
-  blocked === "blocked" ? state("warn", "blocked") : status === "running" ? state("good", "running") : status === "starting" ? state("calm", "starting") : state("bad", "not running")
+  status === "unknown" ? state("idle", "unknown") : blocked === "blocked" ? state("warn", "blocked") : status === "running" ? state("good", "running") : status === "starting" ? state("calm", "starting") : state("bad", "not running")
 }${reason ? html`<small>${reason}</small>` : nothing}`;
 
 /** One endpoint of a link. Its URI is known only while the link is running.
@@ -26,6 +28,14 @@ const linkState = (status, reason, blocked) => html`${
  * @param {string | undefined} vhost */
 const end = (what, uri, vhost) => html`<b>${what}</b>${vhost === undefined ? nothing : html`<small>in ${vhost}</small>`}${uri === undefined ? nothing : html`<small>${uri.startsWith("amqp:///") || uri === "amqp://" ? "this cluster" : uri}</small>`}`;
 
+/** Describes a shovel by its definition, for a policymaker who may not see its state.
+ * @param {any} parameter
+ * @returns {Shovel} */
+function withoutStatus({ name, vhost, value }) {
+  const fields = Object.entries(/** @type {object} */ (maskPasswords(value))).map(([key, item]) => [key.replaceAll("-", "_"), [item].flat().join(", ")]);
+  return { ...Object.fromEntries(fields), name, vhost, state: "unknown" };
+}
+
 /** A URI without a path means the virtual host `/`, whichever one the shovel belongs to.
  * @param {string} vhost */
 const localUri = (vhost) => `amqp:///${encodeURIComponent(vhost)}`;
@@ -33,7 +43,7 @@ const localUri = (vhost) => `amqp:///${encodeURIComponent(vhost)}`;
 /** @param {import("../app.js").Context} context
  * @returns {import("../app.js").View} */
 export function links(context) {
-  const mayChange = context.user.tags.some((tag) => tag === "administrator" || tag === "policymaker");
+  const [mayChange, seesStatus] = [hasTag(context.user, "policymaker"), hasTag(context.user, "monitoring")];
   const create = async () => {
     const vhosts = await get("/vhosts?columns=name");
     const succeeded = await openDialog({
@@ -70,12 +80,12 @@ export function links(context) {
   };
   return {
     title: "Shovels and federation",
-    watches: () => ["/shovels", "/federation-links"],
+    watches: () => (seesStatus ? ["/shovels", "/federation-links"] : ["/parameters/shovel"]),
     view: ([shovels, federation]) => html`
       ${head("Shovels and federation", { tools: mayChange ? html`<button data-write class="main" @click=${create}>Add a new shovel</button>` : nothing })}
       ${card("Shovels", loaded(shovels, (/** @type {Shovel[]} */ all) => table({
         label: "shovels",
-        rows: all,
+        rows: seesStatus ? all : all.map(withoutStatus),
         key: ({ vhost, name }) => JSON.stringify([vhost, name]),
         empty: empty("No shovels", "A shovel moves messages between queues, in this cluster or on other brokers."),
         columns: [
@@ -83,12 +93,12 @@ export function links(context) {
           { key: "state", label: "State", cell: (item) => linkState(item.state, item.reason, item.blocked_status) },
           { key: "from", label: "Source", cell: (item) => end(item.src_queue ?? item.src_exchange ?? item.src_address, item.src_uri, item.src_vhost) },
           { key: "to", label: "Destination", cell: (item) => end(item.dest_queue ?? item.dest_exchange ?? item.dest_address ?? "original exchange", item.dest_uri, item.dest_vhost) },
-          { key: "moved", label: "Forwarded", number: true, cell: ({ forwarded = 0, remaining }) => html`${forwarded.toLocaleString()}${typeof remaining === "number" ? html`<small>${plural(remaining, "message")} remaining</small>` : nothing}` },
+          { key: "moved", label: "Forwarded", number: true, cell: ({ forwarded = 0, remaining }) => html`${seesStatus ? forwarded.toLocaleString() : UNKNOWN}${typeof remaining === "number" ? html`<small>${plural(remaining, "message")} remaining</small>` : nothing}` },
           { key: "node", label: "Node", wide: true, cell: ({ node }) => node ?? nothing },
           { key: "tools", label: "", cell: ({ vhost, name }) => (mayChange ? html`<div class="tools"><button data-write class="quiet" @click=${() => confirmAction(`Restart ${name}?`, path("shovels", "vhost", vhost, name, "restart"), false)}>Restart …</button><button data-write class="quiet" @click=${() => confirmAction(`Delete shovel ${name}?`, path("shovels", "vhost", vhost, name), true)}>Delete …</button></div>` : nothing) },
         ],
       })))}
-      ${card("Federation links", loaded(federation, (/** @type {Link[]} */ all) => table({
+      ${card("Federation links", !seesStatus ? empty("The state of links needs the monitoring tag") : loaded(federation, (/** @type {Link[]} */ all) => table({
         label: "federation links",
         rows: all,
         key: ({ id, vhost }) => JSON.stringify([vhost, id]),

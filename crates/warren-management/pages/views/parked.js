@@ -19,8 +19,8 @@ export function parkedNotice({ vhost, name, messages_parked = 0, messages_evicte
     ${state("warn", `${plural(messages_parked, "message")} parked`)}
     <p>They are not delivered, and are not part of the queue's length. Fix the cause, and then return them.</p>
     <ul>${causes}${messages_evicted ? html`<li>${plural(messages_evicted, "message")} evicted</li>` : nothing}</ul>
-    <button data-write @click=${run(returnDialog)}>Return parked …</button>
-    <button data-write class="danger" @click=${run(eraseDialog)}>Erase parked …</button>
+    <button data-write="messages" @click=${run(returnDialog)}>Return parked …</button>
+    <button data-write="messages configure" class="danger" @click=${run(eraseDialog)}>Erase parked …</button>
     <a href=${href(["queues", vhost, name], { tab: "history", parked: "true" })}><b>Show the messages</b></a>
   </div>`;
 }

@@ -11,8 +11,8 @@ import { openDialog } from "../ui/dialog.js";
 import { card, empty, head, loaded } from "../ui/parts.js";
 import { sortRows, searchField, table } from "../ui/table.js";
 import { formatTable, tableField, parseTable, vhostField } from "./create.js";
+import { PatternPreview } from "./matches.js";
 import { LivePreview } from "./preview.js";
-import { PatternPreview } from "./users.js";
 
 /** @typedef {{ name: string, vhost: string, pattern: string, "apply-to": string, priority: number, definition: Record<string, unknown> }} Policy */
 
@@ -24,6 +24,17 @@ const APPLY_TO = ["all", "queues", "exchanges", "classic_queues", "quorum_queues
  * @param {Policy[]} all */
 export const competingPolicies = (policy, all) =>
   all.filter((item) => item.vhost === policy.vhost && item.name !== policy.name && (item["apply-to"] === policy["apply-to"] || item["apply-to"] === "all" || policy["apply-to"] === "all"));
+
+/** The part of a form that decides which objects its policy matches.
+ * @param {import("../ui/dialog.js").Values} values
+ * @param {boolean} operator */
+function scope({ pattern = "", apply = "all", definition = "" }, operator) {
+  try {
+    return { pattern, "apply-to": apply, operator, definition: parseTable(definition) };
+  } catch {
+    return { pattern, "apply-to": apply, operator };
+  }
+}
 
 /** @param {import("../app.js").Context} context
  * @returns {import("../app.js").View} */
@@ -59,7 +70,7 @@ export function policies(context) {
           ${policy ? html`<input type="hidden" name="vhost" value=${policy.vhost} />` : vhostField(undefined, vhosts)}
           ${policy ? nothing : html`<label>Name <input name="name" required autocomplete="off" /></label>`}
           <label>Pattern <input name="pattern" required spellcheck="false" value=${policy?.pattern ?? ""} placeholder="^orders\\." />
-            ${values.pattern && values.vhost !== undefined ? preview.show(values.vhost, values.pattern, refresh) : nothing}</label>
+            ${values.pattern && values.vhost !== undefined ? preview.show("pattern", values.vhost, scope(values, isOperatorPolicy), refresh) : nothing}</label>
           <div class="two">
             <label>Apply to <select name="apply">${(isOperatorPolicy ? APPLY_TO.filter((item) => item !== "exchanges" && item !== "all") : APPLY_TO).map((item) => html`<option value=${item} ?selected=${policy?.["apply-to"] === item}>${item.replace("_", " ")}</option>`)}</select></label>
             <label>Priority <input name="priority" type="number" value=${String(policy?.priority ?? 0)} /></label>
@@ -105,19 +116,19 @@ export function policies(context) {
       columns: [
         { key: "name", label: "Name", sort: "name", cell: ({ name, vhost }) => html`<b>${name}</b>${vhost === "/" ? nothing : html`<small>${vhost}</small>`}` },
         { key: "pattern", label: "Pattern", cell: (policy) => html`<code>${policy.pattern}</code> <small>${policy["apply-to"].replace("_", " ")}</small>` },
-        { key: "definition", label: "Definition", wide: true, cell: ({ definition }) => html`<ul class="pairs">${Object.entries(definition).map(([name, value]) => html`<li><span>${name}</span> <code>${formatValue(value)}</code></li>`)}</ul>` },
-        { key: "priority", label: "Priority", sort: "priority", number: true, wide: true, cell: ({ priority }) => priority },
-        { key: "tools", label: "", cell: (policy) => (isOperatorPolicy && !isAdministrator ? nothing : html`<div class="tools"><button data-write class="quiet" @click=${() => edit(isOperatorPolicy, all, policy)}>Edit …</button><button data-write class="quiet" @click=${() => remove(isOperatorPolicy, policy)}>Delete …</button></div>`) },
+        { key: "definition", label: "Definition", cell: ({ definition }) => html`<ul class="pairs">${Object.entries(definition).map(([name, value]) => html`<li><span>${name}</span> <code>${formatValue(value)}</code></li>`)}</ul>` },
+        { key: "priority", label: "Priority", sort: "priority", number: true, cell: ({ priority }) => priority },
+        { key: "tools", label: "", cell: (policy) => (isOperatorPolicy && !isAdministrator ? nothing : html`<div class="tools"><button data-write="policymaker" class="quiet" @click=${() => edit(isOperatorPolicy, all, policy)}>Edit …</button><button data-write="policymaker" class="quiet" @click=${() => remove(isOperatorPolicy, policy)}>Delete …</button></div>`) },
       ],
     }));
   return {
     title: "Policies",
     watches: () => ["/policies", "/operator-policies"],
     view: ([users, operators]) => html`
-      ${head("Policies", { tools: html`<button data-write class="main" @click=${() => edit(false, Array.isArray(users) ? users : [])}>Add a policy</button>` })}
+      ${head("Policies", { tools: html`<button data-write="policymaker" class="main" @click=${() => edit(false, Array.isArray(users) ? users : [])}>Add a policy</button>` })}
       <div class="filters">${searchField(context.route.params.get("name") ?? "", "Filter by name", (name) => context.set({ name }))}</div>
       ${list(users, false)}
-      ${card("Operator policies", list(operators, true), { note: "limits that user policies cannot override", tools: isAdministrator ? html`<button data-write @click=${() => edit(true, Array.isArray(operators) ? operators : [])}>Add …</button>` : nothing })}
+      ${card("Operator policies", list(operators, true), { note: "limits that user policies cannot override", tools: isAdministrator ? html`<button data-write="policymaker" @click=${() => edit(true, Array.isArray(operators) ? operators : [])}>Add …</button>` : nothing })}
     `,
   };
 }

@@ -9,7 +9,7 @@ import { canBrowse, isReadOnly } from "../core/role.js";
 import { exchangeInPath, href, path } from "../core/route.js";
 import { Samples } from "../core/samples.js";
 import { notify, openDialog, reportResult } from "../ui/dialog.js";
-import { badge, card, empty, facts, head, loaded, notice, state, tabs } from "../ui/parts.js";
+import { badge, card, empty, facts, head, isAbsent, loaded, notice, state, tabs } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 import { alterButton, oldDeclarations } from "./alter.js";
 import { consumerColumns, consumerKey } from "./consumers.js";
@@ -106,7 +106,7 @@ export function queue(context) {
   /** @param {any} queue */
   const pauseButton = (queue) => {
     if (!queue?.name || queue.type === "stream") return nothing;
-    return queue.state === "paused" ? html`<button data-write class="main" @click=${resume}>Resume</button>` : html`<button data-write @click=${pause}>Pause …</button>`;
+    return queue.state === "paused" ? html`<button data-write="configure" class="main" @click=${resume}>Resume</button>` : html`<button data-write="configure" @click=${pause}>Pause …</button>`;
   };
   /** @param {any} queue */
   const tabBar = (queue) => {
@@ -149,12 +149,12 @@ export function queue(context) {
       ${head(name, {
         above: html`<a href=${href(["queues"])}>Queues</a> in ${vhost} · <a href=${href(["timeline"], { vhost, queue: name })}>Recent events</a>`,
         note: queue?.name ? html`${badge(queue.type)} ${features({ ...queue, dead_letters: false, policy_conflict: null })} ${members(queue)}` : nothing,
-        tools: html`<button data-write @click=${() => publishDialog(context, vhost, "", name)}>Publish message …</button>${alterButton(context, queue)}${pauseButton(queue)}<button data-write @click=${() => purge(historyTtl(queue))}>Purge …</button><button data-write class="danger" @click=${() => remove(historyTtl(queue))}>Delete …</button>`,
+        tools: isAbsent(queue) ? nothing : html`<button data-write="publish" @click=${() => publishDialog(context, vhost, "", name)}>Publish message …</button>${alterButton(context, queue)}${pauseButton(queue)}<button data-write="read" @click=${() => purge(historyTtl(queue))}>Purge …</button><button data-write="configure" class="danger" @click=${() => remove(historyTtl(queue))}>Delete …</button>`,
       })}
       ${undo.view()}
       ${queue?.name ? notices(queue) : nothing}
       ${queue?.name ? parkedNotice(queue, () => (invalidateLists(), context.reload())) : nothing}
-      ${tabBar(queue)}
+      ${isAbsent(queue) && !showsDeletedQueue(queue) ? nothing : tabBar(queue)}
       ${loaded(showsDeletedQueue(queue) ? {} : queue, (queue) => content(queue, others))}
     `,
   };
@@ -179,7 +179,7 @@ export function queue(context) {
       </div>
       <div class="columns">
         ${card("Effective settings", loaded(explanation, renderSettings))}
-        ${card("Bindings", loaded(bindings, (list) => bindingList(list)), { tools: html`<button data-write class="quiet" @click=${bind}>Add binding …</button>` })}
+        ${card("Bindings", loaded(bindings, (list) => bindingList(list)), { tools: html`<button data-write="write" class="quiet" @click=${bind}>Add binding …</button>` })}
       </div>
       ${oldDeclarations(context, queue)}
       ${card("Consumers", table({
@@ -197,7 +197,7 @@ export function queue(context) {
     const others = list.filter(({ source }) => source !== "");
     return html`<ul class="list">
       <li><span>(Default exchange binding)</span><code>${name}</code></li>
-      ${others.map((item) => html`<li><a href=${href(["exchanges", vhost, exchangeInPath(item.source)])}><b>${item.source}</b></a><span><code>${item.routing_key || "(no routing key)"}</code> ${Object.keys(item.arguments).length ? html`<small>${formatValue(item.arguments)}</small>` : nothing}<button data-write class="quiet" aria-label="unbind ${item.source}" @click=${() => unbind(item)}>×</button></span></li>`)}
+      ${others.map((item) => html`<li><a href=${href(["exchanges", vhost, exchangeInPath(item.source)])}><b>${item.source}</b></a><span><code>${item.routing_key || "(no routing key)"}</code> ${Object.keys(item.arguments).length ? html`<small>${formatValue(item.arguments)}</small>` : nothing}<button data-write="write" class="quiet" aria-label="unbind ${item.source}" @click=${() => unbind(item)}>×</button></span></li>`)}
     </ul>`;
   }
 

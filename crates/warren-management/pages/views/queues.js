@@ -8,7 +8,7 @@ import { trackDeletion, trackPurge } from "../core/history.js";
 import { isReadOnly } from "../core/role.js";
 import { href, path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
-import { badge, empty, head, loaded, state } from "../ui/parts.js";
+import { badge, empty, head, isAbsent, loaded, state } from "../ui/parts.js";
 import { chooseColumns, pager, searchField, table } from "../ui/table.js";
 import { createQueue } from "./create.js";
 import { DeletedQueues } from "./deleted.js";
@@ -139,16 +139,17 @@ export function queues(context) {
   };
   return {
     title: "Queues",
-    watches: () => [watched(), deleted.watched()],
+    watches: () => [watched(), deleted.watched(), ...(vhost ? [`${path("vhosts", vhost)}?columns=name`] : [])],
     update: ([, recentlyDeleted]) => deleted.update(recentlyDeleted),
-    view: ([found, recentlyDeleted]) => {
+    view: ([found, recentlyDeleted, ownVhost]) => {
+      if (isAbsent(ownVhost)) return html`${head("Queues", { above: vhost })}${loaded(ownVhost, () => nothing)}`;
       /** @type {string[]} */
       const vhosts = found?.vhosts ?? [];
       const { columns, chooser } = chooseColumns("queues", COLUMNS, context.refresh);
       const only = params().get("only")?.split(",") ?? [];
       const select = (/** @type {string} */ name) => (/** @type {Event} */ event) => context.set({ [name]: /** @type {HTMLSelectElement} */ (event.target).value, page: "" });
       return html`
-        ${head("Queues", { above: vhost, tools: html`<button data-write class="main" @click=${() => createQueue(context, vhost)}>Add a new queue</button>` })}
+        ${head("Queues", { above: vhost, tools: html`<button data-write="configure" class="main" @click=${() => createQueue(context, vhost)}>Add a new queue</button>` })}
         ${undo.view()}
         <div class="filters">
           ${searchField(params().get("name") ?? "", "Filter by name", (name) => context.set({ name, page: "" }))}
@@ -167,7 +168,7 @@ export function queues(context) {
           ${chooser}
         </div>
         ${selected.size > 0
-          ? html`<div class="selection-bar" role="status"><b>${plural(selected.size, "queue")} selected</b><button data-write @click=${() => applyToSelected("purge")}>Purge …</button><button data-write class="danger" @click=${() => applyToSelected("delete")}>Delete …</button><button class="quiet" @click=${() => (selected.clear(), context.refresh())}>Clear selection</button></div>`
+          ? html`<div class="selection-bar" role="status"><b>${plural(selected.size, "queue")} selected</b><button data-write="read" @click=${() => applyToSelected("purge")}>Purge …</button><button data-write="configure" class="danger" @click=${() => applyToSelected("delete")}>Delete …</button><button class="quiet" @click=${() => (selected.clear(), context.refresh())}>Clear selection</button></div>`
           : nothing}
         ${loaded(found, (page) => html`
           ${table({

@@ -61,7 +61,7 @@ export function upstreams(context) {
         columns: [
           { key: "name", label: "Name", cell: ({ name, vhost }) => html`<b>${name}</b>${vhost === "/" ? nothing : html`<small>${vhost}</small>`}` },
           { key: "uri", label: "URI", cell: ({ uris }) => uris.map((uri) => html`<div><code>${uri}</code></div>`) },
-          { key: "settings", label: "Settings", wide: true, cell: ({ settings }) => pairs(settings) },
+          { key: "settings", label: "Settings", cell: ({ settings }) => pairs(settings) },
           { key: "tools", label: "", cell: (upstream) => parameterTools(context, upstream) },
         ],
       }))}

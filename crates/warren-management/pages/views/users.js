@@ -3,13 +3,14 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { get, send } from "../core/api.js";
-import { plural } from "../core/format.js";
 import { isReadOnly } from "../core/role.js";
 import { href, path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 import { badge, empty, head, loaded } from "../ui/parts.js";
 import { sortRows, searchField, table } from "../ui/table.js";
 import { vhostField } from "./create.js";
+import { PatternPreview } from "./matches.js";
+import { topicPermissionsCard } from "./topics.js";
 
 const TAGS = /** @type {[tag: string, description: string][]} */ ([
   ["administrator", "has full access"],
@@ -23,48 +24,11 @@ const ACCESS = /** @type {[name: string, description: string][]} */ ([
   ["read", "consume, bind from"],
 ]);
 
-/** Asks the server which queues and exchanges match a pattern.
- * @param {string} vhost
- * @param {string} pattern
- * @returns {Promise<{ text: string, names: string[] }>} */
-export async function findMatches(vhost, pattern) {
-  if (pattern === "") return { text: "nothing", names: [] };
-  const query = new URLSearchParams({ vhost, name: pattern, use_regex: "true", page: "1", page_size: "5" });
-  const { filtered_count, total_count, items } = await get(`/warren/queues?${query}`);
-  const exchanges = await get(`${path("exchanges", vhost)}?${query}`);
-  const text = `${plural(filtered_count, "queue")}${filtered_count === total_count && total_count > 0 ? " (all)" : ""}, ${plural(exchanges.filtered_count, "exchange")}`;
-  return { text, names: [...items, ...exchanges.items].map((/** @type {any} */ { name }) => name || "(AMQP default)").slice(0, 5) };
-}
-
-/** A live preview of the objects that a pattern matches. */
-export class PatternPreview {
-  /** @type {Map<string, { text: string, names: string[] }>} */ #cache = new Map();
-  #latest = "";
-
-  /** @param {string} vhost
-   * @param {string} pattern
-   * @param {() => void} refresh */
-  show(vhost, pattern, refresh) {
-    const key = JSON.stringify([vhost, pattern]);
-    const known = this.#cache.get(key);
-    if (!known) {
-      this.#latest = key;
-      setTimeout(async () => {
-        // Debounce: look up only the most recent pattern.
-        if (this.#latest !== key && this.#cache.size > 0) return;
-        this.#cache.set(key, await findMatches(vhost, pattern).catch((error) => ({ text: error.message, names: [] })));
-        refresh();
-      }, 250);
-      return html`<small class="matches">…</small>`;
-    }
-    return html`<small class="matches">matches ${known.text}${known.names.length ? `: ${known.names.join(", ")}` : ""}</small>`;
-  }
-}
-
 /** @param {import("../app.js").Context} context
  * @returns {import("../app.js").View} */
 export function users(context) {
-  const params = context.route.params;
+  const filter = () => context.route.params.get("name") ?? "";
+  const passesFilter = (/** @type {{ name: string }} */ { name }) => name.toLowerCase().includes(filter().toLowerCase());
   /** @param {any} [user] */
   const edit = async (user) => {
     const succeeded = await openDialog({
@@ -100,7 +64,7 @@ export function users(context) {
         <p class="note">Each permission is a regular expression. <code>.*</code> matches all names, and an empty one matches none.</p>
         ${ACCESS.map(([name, description]) => html`<label><span><b>${name}</b> ${description}</span>
           <input name=${name} value=${permission?.[name] ?? ".*"} spellcheck="false" />
-          ${values.vhost === undefined ? nothing : preview.show(values.vhost, values[name] ?? "", refresh)}</label>`)}
+          ${values.vhost === undefined ? nothing : preview.show(name, values.vhost, { pattern: values[name] ?? "" }, refresh)}</label>`)}
       `,
       action: "Save",
       run: ({ vhost = "/", configure, write, read }) => send("PUT", path("permissions", vhost, user.name), { configure, write, read }),
@@ -120,13 +84,13 @@ export function users(context) {
   };
   return {
     title: "Users",
-    watches: () => ["/users", "/permissions"],
-    view: ([all, permissions]) => html`
+    watches: () => ["/users", "/permissions", "/topic-permissions"],
+    view: ([all, permissions, topics]) => html`
       ${head("Users", { tools: html`<button data-write class="main" @click=${() => edit()}>Add a user</button>` })}
-      <div class="filters">${searchField(params.get("name") ?? "", "Filter by name", (name) => context.set({ name }))}</div>
+      <div class="filters">${searchField(filter(), "Filter by name", (name) => context.set({ name }))}</div>
       ${loaded(all, (/** @type {any[]} */ list) => table({
         label: "users",
-        rows: sortRows(list.filter(({ name }) => name.toLowerCase().includes((context.route.params.get("name") ?? "").toLowerCase())), context.route.params, { name: ({ name }) => name }),
+        rows: sortRows(list.filter(passesFilter), context.route.params, { name: ({ name }) => name }),
         key: ({ name }) => name,
         params: context.route.params,
         set: context.set,
@@ -146,6 +110,7 @@ export function users(context) {
         ],
       }))}
       <p class="note">Permissions are listed in the order configure, write, read.</p>
+      ${Array.isArray(all) ? topicPermissionsCard(context, topics, all.filter(passesFilter).map(({ name }) => name)) : nothing}
     `,
   };
 }

@@ -1,10 +1,10 @@
 //! Limits of virtual hosts and users, and the protection of virtual hosts from deletion.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use serde_json::Value;
-use warren_api::{Limits, VhostUsage};
-use warren_broker::admin::{UserLimits, VhostLimits};
+use warren_api::{LimitUsage, Limits, VhostUsage};
+use warren_broker::admin::{UserLimits, VhostLimits, is_internal_queue};
 
 use super::ApiRequest;
 use crate::error::ApiError;
@@ -47,6 +47,26 @@ impl ApiRequest<'_> {
             (!value.is_empty()).then_some(warren_api::UserLimits { user: name, value })
         });
         Ok(Reply::list(limits))
+    }
+
+    pub(crate) async fn limit_usage(&self) -> Result<Reply, ApiError> {
+        let can_see = |vhost: &str| self.caller.is_monitor() || self.caller.can_see(vhost);
+        let mut usage = LimitUsage::default();
+        let directory = self.stats.queues.directory(self.admin).await?;
+        for (vhost, _) in directory.vhosts().filter(|(vhost, _)| can_see(vhost)) {
+            let queues = directory.queues(vhost).filter(|queue| !is_internal_queue(queue.name)).count();
+            add_usage(&mut usage.vhosts, vhost, MAX_QUEUES, queues);
+        }
+        for connection in self.admin.all_connections(false).await {
+            if can_see(&connection.vhost) {
+                add_usage(&mut usage.vhosts, &connection.vhost, MAX_CONNECTIONS, 1);
+            }
+            if self.caller.is_monitor() || self.caller.is_user(&connection.user) {
+                add_usage(&mut usage.users, &connection.user, MAX_CONNECTIONS, 1);
+                add_usage(&mut usage.users, &connection.user, MAX_CHANNELS, connection.channels.into());
+            }
+        }
+        Ok(Reply::document(&usage))
     }
 
     /// Sets or removes one limit of a virtual host.
@@ -98,6 +118,13 @@ impl ApiRequest<'_> {
     fn limit_value(&self) -> Result<Option<u64>, ApiError> {
         self.body.require_keys(&["value"])?;
         self.body.get("value").map_or(Ok(None), read_limit)
+    }
+}
+
+fn add_usage(owners: &mut BTreeMap<String, Limits>, owner: &str, limit: &str, count: usize) {
+    if count > 0 {
+        let used = owners.entry(owner.to_owned()).or_default().entry(limit.to_owned()).or_default();
+        *used = used.saturating_add(i64::try_from(count).unwrap_or(i64::MAX));
     }
 }
 

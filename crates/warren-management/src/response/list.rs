@@ -7,7 +7,7 @@ use warren_api::Page;
 use warren_types::scalar::{parse_boolean, parse_integer};
 
 use super::name_filter::NameFilter;
-use crate::error::ApiError;
+use crate::error::{ApiError, INVALID_LIST_QUERY};
 use crate::offload::{offload, offload_regex_search};
 
 const PAGE_SIZE_DEFAULT: usize = 100;
@@ -15,6 +15,8 @@ const PAGE_SIZE_MAX: usize = 500;
 /// Maximum number of columns that can be selected. The number is limited because every column is looked up in
 /// every item.
 const COLUMNS_MAX: usize = 256;
+/// Maximum number of alternatives in `sort`, each of which is looked up in every comparison.
+const SORT_FIELDS_MAX: usize = 2;
 /// How many levels of nested objects `search` inspects. Two are enough to find `queue.name` and
 /// `client_properties.product`.
 const SEARCH_DEPTH: usize = 2;
@@ -27,6 +29,10 @@ pub(crate) struct ListQuery {
     pub(crate) name: NameFilter,
     /// A lowercase substring that one of an item's strings must contain.
     pub(crate) search: Option<String>,
+    /// The fields that `search` inspects, or none for all strings. The values of an inner list are joined by colons.
+    search_fields: Vec<Vec<String>>,
+    /// Whether a page past the end stands for the last one.
+    clamps_page: bool,
     pub(crate) sort: Option<String>,
     pub(crate) reverse: bool,
     columns: Vec<String>,
@@ -46,7 +52,7 @@ impl ListQuery {
     /// Returns 400 for an invalid page, or a filter or column list that is too long.
     pub(crate) fn read(pairs: &[(String, String)]) -> Result<Self, ApiError> {
         let get = |key: &str| pairs.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str());
-        let bad = || ApiError::BadRequest("Pagination parameters are invalid".to_owned());
+        let bad = || ApiError::BadRequest(INVALID_LIST_QUERY.to_owned());
         let number = |key: &str| get(key).map(|text| parse_integer::<i64>(text).ok_or_else(bad)).transpose();
         let (page, size) = (number("page")?, number("page_size")?);
         let positive = |number: i64| usize::try_from(number).ok().filter(|number| *number > 0);
@@ -69,7 +75,15 @@ impl ListQuery {
         if columns.len() > COLUMNS_MAX {
             return Err(ApiError::BadRequest(format!("at most {COLUMNS_MAX} columns can be selected")));
         }
+        let search_fields = get("search_fields").unwrap_or_default().split(',').filter(|one| !one.is_empty());
+        let search_fields: Vec<Vec<String>> =
+            search_fields.map(|joined| joined.split(':').map(str::to_owned).collect()).collect();
+        if search_fields.iter().map(Vec::len).sum::<usize>() > COLUMNS_MAX {
+            return Err(ApiError::BadRequest(format!("at most {COLUMNS_MAX} fields can be searched")));
+        }
         Ok(Self {
+            search_fields,
+            clamps_page: get("clamp_page").and_then(parse_boolean) == Some(true),
             page,
             page_size,
             name,
@@ -114,7 +128,7 @@ impl ListQuery {
             items.retain(|item| self.matches_search(item));
         }
         if let Some(field) = &self.sort {
-            items.sort_by(|one, other| compare(get_path(one, field), get_path(other, field)));
+            items.sort_by(|one, other| compare(sort_value(one, field), sort_value(other, field)));
         }
         if self.reverse {
             items.reverse();
@@ -132,6 +146,7 @@ impl ListQuery {
     /// Returns 400 if the page is past the end of the list.
     pub(crate) fn position(&self, filtered: usize) -> Result<Option<PagePosition>, ApiError> {
         let Some(page) = self.page else { return Ok(None) };
+        let page = if self.clamps_page { page.min(filtered.div_ceil(self.page_size).max(1)) } else { page };
         let start = page.saturating_sub(1).saturating_mul(self.page_size);
         // As in RabbitMQ, a page that starts exactly at the end of the list is empty rather than an error.
         if start > filtered {
@@ -171,7 +186,23 @@ impl ListQuery {
     }
 
     pub(crate) fn matches_search(&self, item: &Value) -> bool {
-        self.search.as_ref().is_none_or(|text| contains_text(item, text, SEARCH_DEPTH))
+        let Some(text) = &self.search else { return true };
+        if self.search_fields.is_empty() {
+            return contains_text(item, text, SEARCH_DEPTH);
+        }
+        self.search_fields.iter().any(|joined| {
+            let values: Vec<String> =
+                joined.iter().filter_map(|field| as_text(get_path(item, field)?)).collect();
+            values.join(":").to_lowercase().contains(text)
+        })
+    }
+}
+
+fn as_text(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => None,
     }
 }
 
@@ -184,6 +215,13 @@ fn contains_text(item: &Value, text: &str, depth: usize) -> bool {
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) => false,
     }
+}
+
+/// Returns the first of the fields in `a|b` that the item has.
+pub(super) fn sort_value<'a>(item: &'a Value, fields: &str) -> Option<&'a Value> {
+    fields
+        .splitn(SORT_FIELDS_MAX, '|')
+        .find_map(|field| get_path(item, field).filter(|value| !value.is_null()))
 }
 
 pub(crate) fn get_path<'a>(item: &'a Value, path: &str) -> Option<&'a Value> {
@@ -307,6 +345,23 @@ mod tests {
     }
 
     #[test]
+    fn a_search_can_be_limited_to_fields() {
+        let list = vec![json!({ "host": "Web", "port": 41, "client": { "product": "pika" } })];
+        let found = |text: &str| {
+            let query = read(&format!("page=1&search_fields=host:port,user&search={text}")).unwrap();
+            query.apply(list.clone()).unwrap()["filtered_count"] == 1
+        };
+        assert!(found("web:4") && found("41") && !found("pika"));
+    }
+
+    #[test]
+    fn a_clamped_page_past_the_end_is_the_last_one() {
+        let page = names("page=9&page_size=2&clamp_page=true&columns=name", &["a", "b", "c"]);
+        assert_eq!((&page["page"], &page["items"]), (&json!(2), &json!([{ "name": "c" }])));
+        assert_eq!(names("page=9&clamp_page=true", &[])["page"], 1);
+    }
+
+    #[test]
     fn sorting_by_a_dotted_field_puts_absent_values_first() {
         let list = vec![json!({ "a": { "n": 10 } }), json!({ "a": { "n": 9 } }), json!({})];
         let sorted = |query: &str| read(query).unwrap().apply(list.clone()).unwrap();
@@ -315,6 +370,13 @@ mod tests {
             sorted("sort=a.n&sort_reverse=true"),
             json!([{ "a": { "n": 10 } }, { "a": { "n": 9 } }, {}])
         );
+    }
+
+    #[test]
+    fn sorting_falls_back_to_a_second_field() {
+        let list = vec![json!({ "label": "c", "name": "a" }), json!({ "label": null, "name": "b" })];
+        let sorted = read("sort=label%7Cname&columns=name").unwrap().apply(list).unwrap();
+        assert_eq!(sorted, json!([{ "name": "b" }, { "name": "a" }]));
     }
 
     #[test]

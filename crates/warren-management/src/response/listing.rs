@@ -5,7 +5,7 @@ use std::fmt::Display;
 
 use serde_json::Value;
 
-use super::list::{ListQuery, PagePosition, compare, get_path};
+use super::list::{ListQuery, PagePosition, compare, sort_value};
 use super::order::{SortKey, Window};
 use crate::error::ApiError;
 
@@ -48,7 +48,7 @@ impl ListQuery {
             Some(field) => match listing.sort_key(field) {
                 Some(key) => window.select(matching, Some(&key)),
                 None => {
-                    let key = |index: usize| get_path(&listing.item(index)?, field).cloned();
+                    let key = |index: usize| sort_value(&listing.item(index)?, field).cloned();
                     window.select_by(matching, key, |one, other| compare(one.as_ref(), other.as_ref()))
                 }
             },

@@ -2,7 +2,7 @@
 
 pub(crate) mod list;
 pub(crate) mod listing;
-mod name_filter;
+pub(crate) mod name_filter;
 pub(crate) mod order;
 pub(crate) mod outbox;
 pub(crate) mod render;

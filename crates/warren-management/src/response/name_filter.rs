@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use warren_broker::admin::Pattern;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, INVALID_LIST_QUERY};
 
 const NAME_MAX_BYTES: usize = 1024;
 /// Time limit for matching one regular expression against all names. A pattern with look-around can take
 /// milliseconds per name.
-const REGEX_TIME_MAX: Duration = Duration::from_secs(2);
+pub(crate) const REGEX_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A case-insensitive filter on names.
 #[derive(Debug, Default)]
@@ -69,8 +69,7 @@ impl NameFilter {
             Self::All => Matcher::All,
             Self::Substring(part) => Matcher::Substring { part, buffer: String::new() },
             Self::Regex(source) => {
-                // RabbitMQ uses this message for an invalid pattern.
-                let invalid = |_| ApiError::BadRequest("Pagination parameters are invalid".to_owned());
+                let invalid = |_| ApiError::BadRequest(INVALID_LIST_QUERY.to_owned());
                 let pattern = Box::new(Pattern::compile(source).map_err(invalid)?);
                 Matcher::Regex { pattern, deadline: Instant::now() + limit }
             }
@@ -112,12 +111,17 @@ impl Matcher<'_> {
     pub(crate) fn finish(self) -> Result<(), ApiError> {
         match self {
             Self::All | Self::Substring { .. } | Self::Regex { .. } => Ok(()),
-            Self::TimedOut => Err(ApiError::BadRequest(format!(
-                "the regular expression took more than {} s to evaluate; simplify it",
-                REGEX_TIME_MAX.as_secs()
-            ))),
+            Self::TimedOut => Err(regex_timeout()),
         }
     }
+}
+
+/// Returns the error for a regular expression that has exceeded [`REGEX_TIME_MAX`].
+pub(crate) fn regex_timeout() -> ApiError {
+    let seconds = REGEX_TIME_MAX.as_secs();
+    ApiError::BadRequest(format!(
+        "the regular expression took more than {seconds} s to evaluate; simplify it"
+    ))
 }
 
 #[cfg(test)]

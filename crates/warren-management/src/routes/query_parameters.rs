@@ -26,7 +26,17 @@ pub(super) const LIST: &[QueryParameter] = &[
     NAME,
     USE_REGEX,
     ("search", "string", "A case-insensitive substring of any string in the item."),
-    SORT,
+    (
+        "search_fields",
+        "string",
+        "Comma-separated fields to which `search` is limited. A colon joins fields, as in `peer_host:peer_port`.",
+    ),
+    ("clamp_page", "boolean", "Return the last page instead of one past the end."),
+    (
+        "sort",
+        "string",
+        "The field to sort by. Dots select nested fields, and `a|b` uses `b` where `a` is absent.",
+    ),
     SORT_REVERSE,
     COLUMNS,
 ];

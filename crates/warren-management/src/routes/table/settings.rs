@@ -94,8 +94,22 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Revoke a user's permissions on one topic exchange
     DELETE "/api/topic-permissions/{vhost}/{user}/{name}" [Administrator] Ignored Audited -> NoContent
         => call!(|api, vhost, user, name| api.delete_topic_permission(vhost, user, Some(name)).await);
+    /// Get what the caller may do with some queue or exchange
+    GET "/api/warren/access" [Management] Ignored Read -> Object(OwnAccess) => call!(|api| Ok(api.own_access()));
+    /// Get what the caller may do with a queue
+    GET "/api/warren/access/queues/{vhost}/{queue}" [Management, Vhost] Ignored Read -> Object(OwnAccess)
+        => call!(|api, vhost, queue| Ok(api.own_queue_access(vhost, queue).await));
+    /// Get what the caller may do with an exchange
+    GET "/api/warren/access/exchanges/{vhost}/{exchange}" [Management, Vhost] Ignored Read -> Object(OwnAccess)
+        => call!(|api, vhost, exchange| Ok(api.own_exchange_access(vhost, exchange).await));
+    /// Count the queues and exchanges that the pattern of a permission or a policy matches
+    POST "/api/warren/matches/{vhost}" [Management, Vhost] Json(MatchRequest) Read -> Object(MatchResult)
+        => call!(|api, vhost| api.match_pattern(vhost).await);
 
     // Limits
+    /// Count the queues, connections and channels of each vhost and user
+    GET "/api/warren/limit-usage" [Management] Ignored Read -> Object(LimitUsage)
+        => call!(|api| api.limit_usage().await);
     /// List vhost limits
     GET "/api/vhost-limits" [Management] Ignored Read -> List(VhostLimits)
         => call!(|api| api.vhost_limits(None));
