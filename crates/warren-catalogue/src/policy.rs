@@ -4,12 +4,15 @@
 //! applies. Ties go to the first by name. Operator policies are selected separately, in the same
 //! way. A policy that does not fit a queue's type or arguments is skipped, and the next one applies.
 
+mod index;
+
 use std::collections::BTreeMap;
 
 use warren_proto::catalogue::{ApplyTo, PolicyReach, PolicyRecord};
 use warren_types::queue_arguments::{PolicyKey, QueueKind};
 use warren_types::{AmqpError, FieldTable, QueueSpec, ReplyCode};
 
+use self::index::PolicyIndex;
 use crate::access::Pattern;
 use crate::arguments::without;
 use crate::groups::arguments::{CONCURRENCY, has_extension_key, is_linear_retry, policy_key};
@@ -225,6 +228,8 @@ impl PolicyScope {
 pub(crate) struct Policies {
     users: BTreeMap<String, Policy>,
     operators: BTreeMap<String, Policy>,
+    user_index: PolicyIndex,
+    operator_index: PolicyIndex,
 }
 
 impl Policies {
@@ -232,8 +237,12 @@ impl Policies {
         if operator { &self.operators } else { &self.users }
     }
 
-    fn by_kind_mut(&mut self, operator: bool) -> &mut BTreeMap<String, Policy> {
-        if operator { &mut self.operators } else { &mut self.users }
+    fn by_kind_mut(&mut self, operator: bool) -> (&mut BTreeMap<String, Policy>, &mut PolicyIndex) {
+        if operator {
+            (&mut self.operators, &mut self.operator_index)
+        } else {
+            (&mut self.users, &mut self.user_index)
+        }
     }
 
     pub(crate) fn get(&self, operator: bool, name: &str) -> Option<&PolicyRecord> {
@@ -241,17 +250,21 @@ impl Policies {
     }
 
     pub(crate) fn insert(&mut self, policy: Policy) {
-        self.by_kind_mut(policy.record.operator).insert(policy.record.name.clone(), policy);
+        self.remove(policy.record.operator, &policy.record.name);
+        let (policies, index) = self.by_kind_mut(policy.record.operator);
+        index.insert(&policy.record.pattern, &policy.record.name);
+        policies.insert(policy.record.name.clone(), policy);
     }
 
     /// Removes a policy. Returns false if it does not exist.
     pub(crate) fn remove(&mut self, operator: bool, name: &str) -> bool {
-        self.by_kind_mut(operator).remove(name).is_some()
+        let (policies, index) = self.by_kind_mut(operator);
+        policies.remove(name).inspect(|policy| index.remove(&policy.record.pattern, name)).is_some()
     }
 
     pub(crate) fn for_exchange(&self, name: &str) -> EffectivePolicy<'_> {
         let applies = |policy: &Policy| policy.applies_to_exchange(name);
-        combine(self.select(false, applies), self.select(true, applies))
+        combine(self.select(false, name, applies), self.select(true, name, applies))
     }
 
     pub(crate) fn for_queue(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
@@ -259,8 +272,8 @@ impl Policies {
             return EffectivePolicy::default();
         }
         let applies = |policy: &Policy| policy.mismatch(queue).is_none();
-        let user = self.select(false, applies);
-        let mut effective = combine(user, self.select(true, applies));
+        let user = self.select(false, &queue.name, applies);
+        let mut effective = combine(user, self.select(true, &queue.name, applies));
         // The default concurrency of 1 is the strictest, so an operator's limit must not replace it.
         let concurrency = policy_key(CONCURRENCY);
         if effective.definition.contains_key(concurrency)
@@ -313,8 +326,9 @@ impl Policies {
         }
         let mismatch = |policy: &Policy| policy.mismatch(queue);
         [(false, "Policy"), (true, "Operator policy")].into_iter().find_map(|(operator, kind)| {
-            let best =
-                self.select(operator, |policy| !matches!(mismatch(policy), Some(Mismatch::OtherQueues)))?;
+            let best = self.select(operator, &queue.name, |policy| {
+                !matches!(mismatch(policy), Some(Mismatch::OtherQueues))
+            })?;
             let Mismatch::Conflict(cause) = mismatch(self.by_kind(operator).get(&best.name)?)? else {
                 return None;
             };
@@ -326,22 +340,28 @@ impl Policies {
     pub(crate) fn skipped(&self, queue: &QueueSpec) -> Vec<SkippedPolicy> {
         let mut skipped = Vec::new();
         for operator in [false, true] {
-            let winner = self.select(operator, |policy| policy.mismatch(queue).is_none());
-            for (name, policy) in self.by_kind(operator) {
+            let winner = self.select(operator, &queue.name, |policy| policy.mismatch(queue).is_none());
+            for policy in self.candidates(operator, &queue.name) {
                 if policy.matches_name(&queue.name)
                     && let Some((cause, reason)) = policy.skip_reason(queue, winner)
                 {
-                    skipped.push(SkippedPolicy { operator, name: name.clone(), cause, reason });
+                    skipped.push(SkippedPolicy { operator, name: policy.record.name.clone(), cause, reason });
                 }
             }
         }
         skipped
     }
 
+    /// Returns the policies whose patterns may match a name, ordered by their own names.
+    fn candidates(&self, operator: bool, name: &str) -> Vec<&Policy> {
+        let index = if operator { &self.operator_index } else { &self.user_index };
+        index.candidates(name).into_iter().filter_map(|policy| self.by_kind(operator).get(policy)).collect()
+    }
+
     /// Returns the matching policy with the highest priority.
-    fn select(&self, operator: bool, matches: impl Fn(&Policy) -> bool) -> Option<&PolicyRecord> {
+    fn select(&self, operator: bool, name: &str, matches: impl Fn(&Policy) -> bool) -> Option<&PolicyRecord> {
         let mut found: Option<&PolicyRecord> = None;
-        for policy in self.by_kind(operator).values().filter(|policy| matches(policy)) {
+        for policy in self.candidates(operator, name).into_iter().filter(|policy| matches(policy)) {
             if found.is_none_or(|found| policy.record.priority > found.priority) {
                 found = Some(&policy.record);
             }
