@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -21,6 +22,11 @@ use super::socket::Socket;
 
 /// Maximum size of a response, enough for a list of several hundred thousand queues.
 const RESPONSE_MAX_BYTES: u64 = 512 * 1024 * 1024;
+
+/// Ends the wait for an import whose connection was lost without a reset, while the probes reach another process.
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(3600);
+
+type HttpResult = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
 
 /// The HTTP method of a mutating request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -240,6 +246,9 @@ impl Api {
         }
         let invalid = |error: ureq::http::Error| Failure::Usage(format!("invalid --node: {error}"));
         let response = match body {
+            Some(body) if is_import(path) => {
+                self.run_import(base, request.body(body.to_owned()).map_err(invalid)?)?
+            }
             Some(body) => self.agent.run(request.body(body).map_err(invalid)?),
             None => self.agent.run(request.body(()).map_err(invalid)?),
         };
@@ -249,6 +258,27 @@ impl Api {
         let body = response.body_mut().with_config().limit(RESPONSE_MAX_BYTES).read_to_string();
         let body = body.map_err(|error| self.failure(error))?;
         Ok(Response { status, date, body: parse(status, &body)? })
+    }
+
+    /// Sends a request whose duration depends on the size of a file. The node would continue after a timeout, so this
+    /// waits for as long as the node responds to a liveness probe.
+    fn run_import(&self, base: &str, request: ureq::http::Request<String>) -> Result<HttpResult, Failure> {
+        let request = self.agent.configure_request(request).timeout_global(Some(IMPORT_TIMEOUT)).build();
+        let (agent, (sender, receiver)) = (self.agent.clone(), std::sync::mpsc::sync_channel(1));
+        std::thread::spawn(move || drop(sender.send(agent.run(request))));
+        loop {
+            match receiver.recv_timeout(Duration::from_secs(self.timeout_s.max(1))) {
+                Ok(response) => return Ok(response),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => {
+                    return Err(Failure::Failed("the request failed".to_owned()));
+                }
+            }
+            if let Err(error) = self.agent.get(format!("{base}/health/live")).call() {
+                let hint = "the node may continue with the definitions; repeat the command to complete them";
+                return receiver.try_recv().map_err(|_| self.failure(error).with_hint(hint));
+            }
+        }
     }
 
     fn failure(&self, error: ureq::Error) -> Failure {
@@ -271,6 +301,18 @@ impl Api {
             _ => Failure::InvalidResponse("malformed or incomplete HTTP response".to_owned()),
         }
     }
+}
+
+/// Whether a body that is sent to `path` holds definitions.
+fn is_import(path: &str) -> bool {
+    let prefixes = [
+        "/api/",
+        "/api/warren/preview/",
+        "/api/warren/diff/",
+        "/api/warren/apply/",
+        "/api/warren/preview/apply/",
+    ];
+    prefixes.iter().filter_map(|prefix| path.strip_prefix(prefix)).any(|rest| rest.starts_with("definitions"))
 }
 
 fn config(timeout_s: u64, tls: TlsConfig) -> ureq::config::Config {
@@ -395,6 +437,22 @@ mod tests {
         }
         let api = mock_api("HTTP/1.1 200 OK\r\ncontent-length: 15\r\n\r\n{\"status\":\"ok\"}");
         assert_eq!(api.check("/").unwrap(), serde_json::json!({ "status": "ok" }));
+    }
+
+    #[test]
+    fn an_import_outlasts_the_timeout_while_the_node_responds() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let api = Api::new(&listener.local_addr().unwrap().to_string(), "guest:guest", 2, None).unwrap();
+        std::thread::spawn(move || {
+            // The import gets its response only after a probe, which follows the timeout.
+            let (import, (mut probe, _)) = (listener.accept().unwrap().0, listener.accept().unwrap());
+            let _bytes = probe.read(&mut [0; 4096]).unwrap();
+            for mut stream in [&probe, &import] {
+                stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+            }
+            let _closed = std::io::copy(&mut &import, &mut std::io::sink());
+        });
+        api.change(WriteMethod::Post, "/api/definitions?report=true", &Value::Null).unwrap();
     }
 
     #[test]
