@@ -71,16 +71,13 @@ impl LinkAdmin for LinkOperations {
         vhost: &str,
         name: &str,
     ) -> Result<(), AdminError> {
-        let (id, parameters) = (parameter_id(component, vhost, name), admin.parameters());
-        let exists = parameters
-            .iter()
-            .any(|one| one.vhost.as_deref() == Some(vhost) && one.component == component && one.name == name);
-        if component != shovel::COMPONENT || exists {
+        let id = parameter_id(component, vhost, name);
+        if component != shovel::COMPONENT || admin.stored_parameter(Some(vhost), component, name).is_some() {
             return Ok(());
         }
         let has_queues = is_enabled(admin, Feature::ShovelQueues);
         // A deleted shovel's records remain for a while, and its node may not even notice the deletion.
-        if has_queues || Records::read(&parameters).assignments.contains_key(&id) {
+        if has_queues || admin.global_parameter(&records::assignment_name(&id)).is_some() {
             admin.set_parameter(records::generation(&id, admin.revision())).await?;
         }
         let queue = records::queue(&id);
@@ -96,7 +93,7 @@ impl LinkAdmin for LinkOperations {
         owner: &Owner,
         definition: &ParameterRecord,
     ) -> Result<(), AdminError> {
-        for write in records::bind_owner(&admin.parameters(), definition, owner) {
+        for write in records::bind_owner(&owner_records(admin, definition), definition, owner) {
             match write {
                 Write::Set(record) => admin.set_parameter(record).await.map(drop)?,
                 Write::Clear(name) => match admin.clear_parameter(None, "", &name).await {
@@ -164,19 +161,13 @@ impl LinkAdmin for LinkOperations {
     }
 
     fn owners(&self, admin: &Operator) -> Owners {
-        let parameters = admin.parameters();
-        let owners = Records::read(&parameters).owners;
-        let values: BTreeMap<records::Id, Value> = parameters
-            .iter()
-            .filter_map(|one| {
-                let [by_name, _] = records::owner_ids(one)?;
-                Some((by_name, serde_json::from_str(&one.value).ok()?))
-            })
-            .collect();
-        Box::new(move |component, vhost, name, value| {
-            let id = parameter_id(component, vhost, name);
-            owners.get(&id).filter(|_| values.get(&id) == Some(value)).cloned()
-        })
+        owners_in(&admin.parameters())
+    }
+
+    fn owner(&self, admin: &Operator, definition: &ParameterRecord) -> Option<Owner> {
+        let ParameterRecord { vhost, component, name, value } = definition;
+        let value: Value = serde_json::from_str(value).ok()?;
+        owners_in(&owner_records(admin, definition))(component, vhost.as_deref()?, name, &value)
     }
 
     fn migration(
@@ -195,6 +186,30 @@ impl LinkAdmin for LinkOperations {
     async fn check_queue(&self, admin: &Operator, queue: QueueToMigrate<'_>) -> QueueCheck {
         control::check(queue, &admin.link_limits()).await
     }
+}
+
+fn owners_in(parameters: &[ParameterRecord]) -> Owners {
+    let owners = Records::read(parameters).owners;
+    let values: BTreeMap<records::Id, Value> = parameters
+        .iter()
+        .filter_map(|one| {
+            let [by_name, _] = records::owner_ids(one)?;
+            Some((by_name, serde_json::from_str(&one.value).ok()?))
+        })
+        .collect();
+    Box::new(move |component, vhost, name, value| {
+        let id = parameter_id(component, vhost, name);
+        owners.get(&id).filter(|_| values.get(&id) == Some(value)).cloned()
+    })
+}
+
+/// Returns the stored parameter that a definition would replace, and the owner records of both.
+fn owner_records(admin: &Operator, definition: &ParameterRecord) -> Vec<ParameterRecord> {
+    let stored = admin.stored_parameter(definition.vhost.as_deref(), &definition.component, &definition.name);
+    let ids: BTreeSet<records::Id> =
+        stored.iter().chain([definition]).filter_map(records::owner_ids).flatten().collect();
+    let owners = ids.iter().filter_map(|id| admin.stored_parameter(None, "", &records::owner_name(id)));
+    owners.chain(stored).collect()
 }
 
 fn local_ends(

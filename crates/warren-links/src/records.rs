@@ -115,6 +115,11 @@ pub(crate) fn owner(parameter: &Id, owner: &Owner) -> ParameterRecord {
     record(OWNER, parameter, &owner_value(owner))
 }
 
+/// Returns the name of the record of a parameter's owner.
+pub(crate) fn owner_name(parameter: &Id) -> String {
+    record(OWNER, parameter, &Value::Null).name
+}
+
 /// Encodes an owner for [`read_owner`].
 pub(crate) fn owner_value(owner: &Owner) -> Value {
     match owner {
@@ -138,7 +143,7 @@ pub(crate) fn bind_owner(
 ) -> Vec<Write> {
     let Some([by_name, by_definition]) = owner_ids(definition) else { return Vec::new() };
     let find = |id: &Id| {
-        let name = record(OWNER, id, &Value::Null).name;
+        let name = owner_name(id);
         parameters.iter().find(|one| one.vhost.is_none() && one.name == name)
     };
     let mut writes = Vec::new();
@@ -173,6 +178,11 @@ pub(crate) fn read_owner(value: &Value) -> Option<Owner> {
 pub(crate) fn assignment(link: &Id, assignment: &Assignment) -> ParameterRecord {
     let Assignment { node, token, previous } = assignment;
     record(NODE, link, &json!({ "node": format!("{:x}", node.0), "token": token, "previous": previous }))
+}
+
+/// Returns the name of the record that assigns a link to a node.
+pub(crate) fn assignment_name(link: &Id) -> String {
+    record(NODE, link, &Value::Null).name
 }
 
 /// Builds the record of a link's state on its node.

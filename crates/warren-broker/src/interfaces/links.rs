@@ -200,6 +200,9 @@ pub trait LinkAdmin: Send + Sync {
     /// Returns a snapshot of the owners of all link parameters. A value other than the stored one has no owner.
     fn owners(&self, admin: &Operator) -> Owners;
 
+    /// Like [`Self::owners`] for one parameter. The cost does not depend on the number of links.
+    fn owner(&self, admin: &Operator, definition: &ParameterRecord) -> Option<Owner>;
+
     /// Returns the migration in progress, including the old broker's credentials and without its `links`.
     /// `reports` is the result of [`Self::reports`].
     fn migration(

@@ -15,6 +15,7 @@ mod find;
 mod groups;
 mod history;
 mod history_replay;
+mod import;
 mod joining;
 mod links;
 mod logins;

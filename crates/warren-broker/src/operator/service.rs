@@ -499,16 +499,6 @@ impl Operator {
         self.change(Command::SetPolicy(self.policy_record(policy)?)).await
     }
 
-    /// Creates or updates several policies. Those of one virtual host take effect together.
-    pub async fn put_policies(&self, policies: Vec<PolicyInfo>) -> Result<(), AdminError> {
-        let records =
-            policies.into_iter().map(|policy| self.policy_record(policy)).collect::<Result<_, _>>()?;
-        for command in warren_catalogue::policy_commands(records) {
-            self.change(command).await?;
-        }
-        Ok(())
-    }
-
     /// Drains, undrains, removes or replaces the node with this name or ID. Replicas and leaders move
     /// asynchronously. The node's `duty`, `replicas` and `moving` fields show the progress.
     pub fn change_node<'a>(

@@ -13,6 +13,7 @@ mod parameter;
 mod policy;
 mod predecessors;
 mod queue;
+mod unchanged;
 mod upgrade;
 mod user;
 mod vhost;

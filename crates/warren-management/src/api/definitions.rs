@@ -13,8 +13,10 @@ mod check;
 mod commands;
 mod dangling;
 mod errors;
+mod execute;
 mod export;
 mod hashing;
+mod pipeline;
 mod round_trip;
 pub(crate) mod startup;
 
@@ -22,14 +24,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_api::{DryRunResult, ImportResult};
 use warren_broker::admin::{
-    AdminError, BindingInfo, ExchangeInfo, OldDeclaration, ParameterRecord, Password, PermissionInfo,
-    PolicyInfo, TopicPermissionRecord, UserInfo, UserLimits, VhostLimits, VhostMetadata, is_internal_queue,
+    BindingInfo, ExchangeInfo, OldDeclaration, ParameterRecord, Password, PermissionInfo, PolicyInfo,
+    TopicPermissionRecord, UserInfo, UserLimits, VhostLimits, VhostMetadata, is_internal_queue,
 };
 use warren_broker::interfaces::links::LinkAdmin;
 use warren_types::FieldTable;
 
 pub(super) use self::dangling::SKIP_DANGLING;
-use self::round_trip::{Exporter, Occasion, binding_arguments, keep_classic, without_implied_type};
+use self::round_trip::{Exporter, Occasion, binding_arguments, without_implied_type};
 use super::access::users::{read_password, tags};
 use super::exchanges::read_exchange;
 use super::limits::{read_user_limits, read_vhost_limits};
@@ -46,8 +48,7 @@ use crate::response::reply::Reply;
 /// The prefix of names that are reserved for the broker.
 const RESERVED_PREFIX: &str = "amq.";
 
-/// One step of an import, which creates or updates one object. Steps run in the order of these variants,
-/// except that shovels and federation upstreams come last.
+/// One step of an import, which creates or updates one object.
 enum Step {
     User {
         name: String,
@@ -133,92 +134,6 @@ impl ApiRequest<'_> {
         Ok((steps, exceeded_limits))
     }
 
-    async fn run_import(
-        &self,
-        mut steps: Vec<Step>,
-        exceeded_limits: Vec<Step>,
-        vhost: Option<&str>,
-    ) -> Result<Reply, ApiError> {
-        let mut policies = policies_of(&steps);
-        self.skip_existing_bindings(&mut steps);
-        steps.extend(exceeded_limits);
-        // A link starts at once. It would declare a missing queue without its arguments, or publish before the
-        // bindings exist.
-        steps.sort_by_key(|step| matches!(step, Step::Parameter(link) if link.vhost.is_some()));
-        let exchanges: BTreeSet<(String, String)> =
-            self.admin.exchanges(vhost).into_iter().map(|exchange| (exchange.vhost, exchange.name)).collect();
-        for step in steps {
-            let detail = step.detail();
-            let done = match step {
-                Step::User { name, password, tags, limits } => {
-                    self.import_user(&name, password, tags, limits).await
-                }
-                Step::Vhost { name, declared, limits } => {
-                    let before = self.admin.vhost_metadata(&name).unwrap_or_default();
-                    let metadata = read_metadata(&declared, before.clone())?;
-                    self.import_vhost(&name, (metadata != before).then_some(metadata), limits).await
-                }
-                Step::TopicPermission(record) => self.admin.set_topic_permissions(record).await,
-                Step::Parameter(record) if record.vhost.is_none() => self.admin.set_parameter(record).await,
-                Step::Parameter(record) => {
-                    let owner = self.imported_owner(&record, vhost).await?;
-                    self.set_link(record, &owner).await
-                }
-                Step::VhostLimits { vhost, limits } => {
-                    self.admin.set_vhost_limits(&vhost, limits).await.map(|()| false)
-                }
-                Step::Permission(permission) => self.admin.set_permissions(permission).await,
-                Step::Exchange(exchange)
-                    if exchanges.contains(&(exchange.vhost.clone(), exchange.name.clone())) =>
-                {
-                    Ok(false)
-                }
-                Step::Exchange(exchange) => self.admin.declare_exchange(exchange).await,
-                // The first of these steps sets all policies together.
-                Step::Policy(_) => {
-                    self.admin.put_policies(std::mem::take(&mut policies)).await.map(|()| false)
-                }
-                Step::Queue { vhost, name, .. } if self.admin.spec(&vhost, &name).is_some() => Ok(false),
-                Step::Queue {
-                    vhost,
-                    name,
-                    durable,
-                    auto_delete,
-                    mut arguments,
-                    was_classic,
-                    old_declarations,
-                } => {
-                    // A vhost that this import has created may have got the node's default type.
-                    if was_classic && let Some(metadata) = self.admin.vhost_metadata(&vhost) {
-                        keep_classic(&metadata.default_queue_type, &mut arguments);
-                    }
-                    match self.admin.declare_queue(&vhost, &name, durable, auto_delete, arguments).await {
-                        Ok(true) => self
-                            .admin
-                            .restore_old_declarations(&vhost, &name, old_declarations)
-                            .await
-                            .map(|()| true),
-                        other => other,
-                    }
-                }
-                Step::Binding(binding) => self.admin.bind(binding).await,
-                Step::LeaveRing(binding)
-                    if exchanges.contains(&(binding.vhost.clone(), binding.source.clone())) =>
-                {
-                    Ok(false)
-                }
-                Step::LeaveRing(binding) => self.leave_ring(binding).await,
-            };
-            // A reference to a missing object makes the document invalid, so it is a 400 and not a 404.
-            done.map_err(|error| match ApiError::from_put_error(error, "not_found") {
-                ApiError::ParentNotFound(reason) => ApiError::BadRequest(reason),
-                other => other,
-            })?;
-            detail.into_iter().for_each(|detail| self.details.add(detail));
-        }
-        Ok(Reply::NoContent)
-    }
-
     /// Removes the users and permissions that would not change, so that the audit log shows only real
     /// changes.
     ///
@@ -243,36 +158,6 @@ impl ApiRequest<'_> {
             _ => true,
         });
         refused.map_or(Ok(()), Err)
-    }
-
-    async fn import_user(
-        &self,
-        name: &str,
-        password: Password,
-        tags: Vec<String>,
-        limits: Option<UserLimits>,
-    ) -> Result<bool, AdminError> {
-        let new = self.admin.put_user(name, password, tags).await?;
-        if let Some(limits) = limits {
-            self.admin.set_user_limits(name, limits).await?;
-        }
-        Ok(new)
-    }
-
-    async fn import_vhost(
-        &self,
-        name: &str,
-        metadata: Option<VhostMetadata>,
-        limits: Option<VhostLimits>,
-    ) -> Result<bool, AdminError> {
-        let new = self.admin.create_vhost(name, None).await?;
-        if let Some(metadata) = metadata {
-            self.admin.set_vhost_metadata(name, metadata).await?;
-        }
-        if let Some(limits) = limits {
-            self.admin.set_vhost_limits(name, limits).await?;
-        }
-        Ok(new)
     }
 }
 

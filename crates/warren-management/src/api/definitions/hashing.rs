@@ -89,6 +89,10 @@ pub(super) fn infer_queue_order(steps: &mut [Step]) {
     }
 }
 
+pub(super) fn is_hashed(exchange: &ExchangeInfo) -> bool {
+    routes_as(exchange, CONSISTENT) || routes_as(exchange, MODULUS)
+}
+
 fn routes_as(exchange: &ExchangeInfo, kind: &str) -> bool {
     match exchange.kind.as_str() {
         "x-delayed-message" => {

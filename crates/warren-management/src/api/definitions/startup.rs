@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use warren_broker::admin::Operator;
+use warren_broker::admin::{Command, Operator};
 use warren_broker::interfaces::links::LinkAdmin;
 use warren_types::fnv;
 
@@ -106,11 +106,10 @@ fn hash_record(name: &str, content: &[u8]) -> warren_broker::admin::ParameterRec
 }
 
 fn was_imported(admin: &Operator, name: &str, content: &[u8]) -> bool {
-    let hash = hash_record(name, content).value;
-    admin.parameters().iter().any(|known| known.vhost.is_none() && known.name == name && known.value == hash)
+    admin.global_parameter(name) == Some(hash_record(name, content).value)
 }
 
 async fn record_import(admin: &Operator, name: &str, content: &[u8]) -> Result<(), ApiError> {
-    admin.set_parameter(hash_record(name, content)).await?;
+    admin.ensure(Command::SetParameter(hash_record(name, content))).await?;
     Ok(())
 }

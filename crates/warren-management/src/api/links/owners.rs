@@ -129,9 +129,7 @@ impl ApiRequest<'_> {
         record: &ParameterRecord,
         scope: Option<&str>,
     ) -> Result<Option<Owner>, ApiError> {
-        let (vhost, component, name) =
-            (record.vhost.as_deref().unwrap_or_default(), &record.component, &record.name);
-        let current = self.links.owners(self.admin)(component, vhost, name, &parse(record));
+        let current = self.links.owner(self.admin, record);
         let named = self.named_owner(record, scope)?.filter(|named| Some(named) != current.as_ref());
         let Some(named) = named else { return Ok(current) };
         if self.caller.externally_authorized().is_some() && named.name() == self.caller.qualified_name() {
@@ -161,7 +159,7 @@ impl ApiRequest<'_> {
         let Some(stored) = self.stored_parameter(&record.component, vhost, &record.name) else {
             return Ok(Some((None, named.name().to_owned())));
         };
-        let current = self.links.owners(self.admin)(&record.component, vhost, &record.name, &parse(&stored));
+        let current = self.links.owner(self.admin, &stored);
         let current = current.as_ref().map_or(UNKNOWN_OWNER, Owner::name);
         Ok((current != named.name()).then(|| (Some(current.to_owned()), named.name().to_owned())))
     }
@@ -190,8 +188,7 @@ impl ApiRequest<'_> {
         vhost: &str,
         name: &str,
     ) -> Option<ParameterRecord> {
-        let mut all = self.admin.parameters().into_iter();
-        all.find(|one| one.vhost.as_deref() == Some(vhost) && one.component == component && one.name == name)
+        self.admin.stored_parameter(Some(vhost), component, name)
     }
 }
 
