@@ -81,6 +81,14 @@ pub(crate) fn check_equivalence_with(
         {
             Ok(())
         }
+        // An import removes version 1 from a queue of RabbitMQ 3, whose clients still declare it.
+        Origin::RabbitMq
+            if row.value == Value::Version
+                && !current.contains_key(row.name)
+                && received.inner().get(row.name).and_then(warren_types::table::integer) == Some(1) =>
+        {
+            Ok(())
+        }
         Origin::Warren if groups::arguments::is_equivalent(row, received, current) => Ok(()),
         Origin::RabbitMq | Origin::Warren => check_argument(row.name, &resource, received, current),
         Origin::Plugin | Origin::PluginOption | Origin::PolicyOnly => Ok(()),

@@ -134,6 +134,19 @@ impl Api {
         response.body_mut().with_config().limit(RESPONSE_MAX_BYTES).read_to_string().ok()
     }
 
+    /// Gets the text at `path` over TCP, as the user.
+    pub(crate) fn get_protected_text(&self, path: &str) -> Option<String> {
+        let Transport::Tcp { base, authorization } = &self.transport else { return None };
+        let request = self.agent.get(format!("{base}{path}")).header("authorization", authorization);
+        request
+            .call()
+            .ok()
+            .filter(|response| response.status().is_success())?
+            .body_mut()
+            .read_to_string()
+            .ok()
+    }
+
     /// Gets `path` and parses the response.
     pub(crate) fn get_as<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         decode(self.get(path)?)

@@ -17,6 +17,7 @@ mod execute;
 mod export;
 mod hashing;
 mod pipeline;
+mod rabbitmq3;
 mod round_trip;
 pub(crate) mod startup;
 
@@ -333,6 +334,7 @@ fn read(links: &dyn LinkAdmin, document: &Object, vhost: Option<&str>) -> Result
         steps.push(Step::Binding(info));
         steps.extend(leave);
     }
+    rabbitmq3::adapt(&mut steps);
     if exporter == Exporter::LegacyWarren {
         hashing::infer_queue_order(&mut steps);
     }

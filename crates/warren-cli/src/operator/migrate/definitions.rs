@@ -98,7 +98,8 @@ pub(super) fn select(document: &Value, only_vhost: Option<&str>) -> Selection {
     let fields = ["product_name", "rabbitmq_definition_format"].into_iter().filter(|_| !is_rabbitmq);
     let origin: Rc<Map<_, _>> =
         Rc::new(fields.filter_map(|key| Some((key.to_owned(), document.get(key)?.clone()))).collect());
-    let (mut links, mut mirrored, mut federated) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut links, mut mirrored, mut federated, mut versioned) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     // A binding with a missing source or destination would make the import fail.
     let (mut queues, mut skipped_exchanges) = (BTreeSet::new(), BTreeSet::new());
     for kind in DEFINITION_KINDS {
@@ -118,6 +119,10 @@ pub(super) fn select(document: &Value, only_vhost: Option<&str>) -> Selection {
                     links.push(format!("{} '{}'", text(object, "component"), name.name));
                     false
                 }
+                "parameters" => {
+                    mirrored.extend(object.pointer("/value/definition/ha-mode").map(|_| name));
+                    true
+                }
                 "policies" => {
                     // Mirroring keys stay, because they restrict a policy to classic queues.
                     mirrored.extend(object.pointer("/definition/ha-mode").map(|_| name.clone()));
@@ -134,6 +139,9 @@ pub(super) fn select(document: &Value, only_vhost: Option<&str>) -> Selection {
                     if is_rabbitmq {
                         keep_deduplication_scope(&mut definition.object);
                         keep_queue_type(&mut definition.object);
+                    }
+                    if object.pointer("/arguments/x-queue-version").and_then(Value::as_u64) == Some(1) {
+                        versioned.push(name.clone());
                     }
                     queues.insert(name);
                     true
@@ -181,6 +189,12 @@ pub(super) fn select(document: &Value, only_vhost: Option<&str>) -> Selection {
         "Mirroring keys have no effect in these policies",
         &mirrored,
         "Every durable queue is replicated here.",
+    );
+    push_finding(
+        lines,
+        "The argument x-queue-version 1 is removed from these queues",
+        &versioned,
+        "Clients can keep declaring them with it, but a new queue cannot have it.",
     );
     push_finding(
         lines,

@@ -26,6 +26,9 @@ const ROLLBACK_QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// How long `finish` waits without progress. This exceeds the 15 seconds that a failed node's links may need
 /// to resume.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long `finish` waits if only the old broker's statistics lag. RabbitMQ's guide suggests refreshing them as
+/// rarely as every 60 seconds.
+const STATISTICS_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Runs `warren migrate finish`.
 pub(super) fn run(api: &Api, accepts_uncounted: bool) -> Result<(), Failure> {
@@ -89,6 +92,12 @@ fn drain(api: &Api, accepts_uncounted: bool) -> Result<Progress, Failure> {
         );
         return Err(finish_error(&progress, &reason));
     }
+    push_finding(
+        &mut progress.left_behind,
+        "Links that still run on the old broker",
+        &Vec::from_iter(state.old.own_links()?),
+        "Messages that they deliver there from now on stay there. Define them here, and delete them there.",
+    );
     progress.left_behind.extend([exceptions, retained, streams::current_limitations(&state)?].concat());
     progress.left_behind.append(&mut progress.differences);
     Ok(progress)
@@ -150,21 +159,25 @@ fn wait_until_complete(api: &Api, mode: Mode, accepts_uncounted: bool) -> Result
         }
         let moved: u64 = state.links.values().map(|link| link.forwarded).sum();
         let counts = Some((moved, progress.remaining, state.links.len()));
+        let timeout = if progress.awaits_statistics { STATISTICS_TIMEOUT } else { STALL_TIMEOUT };
         if counts != last_counts || progress.delayed > 0 || progress.is_complete() {
             (last_counts, last_change) = (counts, Instant::now());
-        } else if last_change.elapsed() > STALL_TIMEOUT {
+        } else if last_change.elapsed() > timeout {
             let reason = format!(
                 "no message has moved for {} s, and {} remain",
-                STALL_TIMEOUT.as_secs(),
+                timeout.as_secs(),
                 progress.remaining
             );
             return Err(finish_error(&progress, &reason));
         }
-        let summary_line = format!(
-            "{} messages are left to move.\n{}",
-            progress.remaining,
-            bullet_list(&progress.problems())
-        );
+        let state_line = match progress.awaits_statistics {
+            true => {
+                "The links find no more messages. Waiting for the old broker's statistics to confirm that."
+                    .to_owned()
+            }
+            false => format!("{} messages are left to move.", progress.remaining),
+        };
+        let summary_line = format!("{state_line}\n{}", bullet_list(&progress.problems()));
         if !progress.is_complete() && !has_synced && summary_line != last_summary {
             print_stdout(&summary_line);
             last_summary = summary_line;

@@ -20,6 +20,7 @@ const TIMEOUT_S: u64 = 60;
 const NODE_TIMEOUT_S: u64 = 10;
 /// The prefix of the connection names of migration links.
 const LINK_NAME_PREFIX: &str = "Migration of ";
+const SHOVEL_NAME_PREFIX: &str = "Shovel ";
 
 /// The broker that is being replaced.
 pub(super) struct OldBroker {
@@ -61,6 +62,15 @@ impl Client {
     /// Whether the client uses AMQP 1.0. RabbitMQ 3 and 4 spell the version differently.
     pub(super) fn uses_amqp10(&self) -> bool {
         ["AMQP 1-0", "AMQP 1.0"].iter().any(|name| self.protocol.contains(name))
+    }
+
+    /// Whether this is a link of the broker that defines these `shovels`. Another broker's link is a client.
+    fn is_own_link(&self, shovels: &BTreeSet<String>) -> bool {
+        let is_direct = self.protocol.starts_with("Direct");
+        match self.name.strip_prefix(SHOVEL_NAME_PREFIX) {
+            Some(shovel) => is_direct || shovels.contains(shovel),
+            None => is_direct && self.name.starts_with("Federation link"),
+        }
     }
 }
 
@@ -157,9 +167,33 @@ impl OldBroker {
         queue::list(&self.api, self.vhost.as_deref()).map_err(attribute_to_old_broker)
     }
 
-    /// Returns the connected clients, excluding the migration's own links.
+    /// Returns the connected clients, excluding the migration's links and those of [`Self::own_links`].
     pub(super) fn clients(&self) -> Result<Vec<Client>, Failure> {
-        connected_clients(&self.api, self.vhost.as_deref()).map_err(attribute_to_old_broker)
+        Ok(self.connections()?.1)
+    }
+
+    /// Returns the names of the broker's own shovels and federation links that are connected to it.
+    pub(super) fn own_links(&self) -> Result<BTreeSet<String>, Failure> {
+        Ok(self.connections()?.0.into_iter().map(|link| link.name).collect())
+    }
+
+    /// Returns the effective configuration of a Warren broker, or `None` if it cannot be read.
+    pub(super) fn configuration(&self) -> Option<String> {
+        self.api.get_protected_text("/api/config/effective")
+    }
+
+    /// Returns the broker's own links, and its clients.
+    fn connections(&self) -> Result<(Vec<Client>, Vec<Client>), Failure> {
+        let all = connected_clients(&self.api, self.vhost.as_deref()).map_err(attribute_to_old_broker)?;
+        let mut shovels = BTreeSet::new();
+        if all.iter().any(|client| client.name.starts_with(SHOVEL_NAME_PREFIX)) {
+            // A shovel can connect to another virtual host than its own.
+            let parameters = self.get("/api/parameters")?;
+            let defined =
+                parameters.as_array().into_iter().flatten().filter(|one| text(one, "component") == "shovel");
+            shovels.extend(defined.map(|one| text(one, "name").to_owned()));
+        }
+        Ok(all.into_iter().partition(|client| client.is_own_link(&shovels)))
     }
 }
 
@@ -291,6 +325,21 @@ mod tests {
             found.iter().map(|one| (one.name.as_str(), one.consumes.contains("q"), one.publishes)).collect();
         assert_eq!(summary, [("billing", true, false), ("b", false, true)]);
         assert_eq!(found[0].to_string(), "billing at 10.0.0.1:5 (user ann)");
+    }
+
+    #[test]
+    fn only_the_brokers_own_links_are_no_clients() {
+        for (name, protocol, is_own) in [
+            ("Shovel static", "Direct 0-9-1", true),
+            ("Shovel defined", "AMQP 0-9-1", true),
+            ("Shovel remote", "AMQP 0-9-1", false),
+            ("Federation link (upstream: u, policy: p)", "Direct 0-9-1", true),
+            ("Federation link (upstream: u, policy: p)", "AMQP 0-9-1", false),
+            ("plugin", "Direct 0-9-1", false),
+        ] {
+            let client = Client { name: name.to_owned(), protocol: protocol.to_owned(), ..Client::default() };
+            assert_eq!(client.is_own_link(&["defined".to_owned()].into()), is_own, "{name} {protocol}");
+        }
     }
 
     #[test]

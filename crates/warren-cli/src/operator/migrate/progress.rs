@@ -18,6 +18,9 @@ use crate::operator::api::{Api, Failure};
 pub(super) struct Progress {
     /// Messages that the links still have to move.
     pub(super) remaining: u64,
+    /// Whether the links find nothing to move, but the old broker's statistics do not confirm that. They may be stale.
+    /// They still decide, because only they count the messages that another consumer holds.
+    pub(super) awaits_statistics: bool,
     /// Number of delayed messages, which cannot move until they are due.
     pub(super) delayed: u64,
     /// The old broker's nodes that may have more delayed messages.
@@ -122,7 +125,7 @@ impl Progress {
         let local: BTreeMap<&QueueName, Role> = local.iter().map(|queue| (&queue.name, queue.role)).collect();
         let mut progress = Self { differences: streams::differences(links), ..Self::default() };
         let (mut stuck, mut uncounted) = (Vec::new(), Vec::new());
-        let (mut immovable, mut sessions) = (Vec::new(), Vec::new());
+        let (mut immovable, mut sessions, mut paused) = (Vec::new(), Vec::new(), Vec::new());
         for queue in old {
             let name = &queue.name;
             let may_have_messages = queue.has_messages() || queue.messages.is_none();
@@ -147,6 +150,7 @@ impl Progress {
                     let by_link = link.left.map(|left| left + link.pending);
                     let remaining = queue.messages.max(by_link).unwrap_or_default();
                     progress.remaining += remaining;
+                    paused.extend((remaining > 0 && queue.is_paused()).then_some(name));
                     progress.last_consumer.extend((link.last_consumer == Some(true)).then(|| name.clone()));
                     progress.delayed += queue.delayed;
                     if !is_running(link)
@@ -173,6 +177,17 @@ impl Progress {
             "Consume or purge them there, or leave them behind with `warren migrate finish --force`.",
         );
         progress.report_delays(&stuck, &uncounted);
+        push_finding(
+            &mut progress.delays,
+            "Queues that are paused on the old broker",
+            &paused,
+            "Resume them there, or leave their messages behind with `warren migrate finish --force`.",
+        );
+        progress.awaits_statistics = (progress.remaining > 0 || !uncounted.is_empty())
+            && stuck.is_empty()
+            && paused.is_empty()
+            && !old.iter().any(Queue::is_unavailable)
+            && links.values().all(|link| link.left.unwrap_or_default() + link.pending == 0);
         push_finding(
             &mut progress.left_behind,
             "MQTT sessions that ended on this cluster",
@@ -273,6 +288,13 @@ mod tests {
             (queue("q", Some(0)), &last, true, true, "their last consumer: q."),
             (queue("q", Some(0)), &busy, true, false, ""),
             (Queue { delayed: 2, ..queue("q", Some(0)) }, &idle, true, false, "2 delayed"),
+            (
+                Queue { state: "paused".to_owned(), ..queue("q", Some(1)) },
+                &busy,
+                true,
+                false,
+                "paused on the old broker: q.",
+            ),
             (queue("q", None), &idle, true, false, "without a message count: q."),
             (queue("q", Some(0)), &failed, true, false, "q (403)"),
             (queue("q", Some(0)), &none, false, false, "not linked: q."),
@@ -297,6 +319,23 @@ mod tests {
             let text = [problems, progress.left_behind.clone()].concat().join("\n");
             assert_eq!(progress.is_complete(), is_complete, "{old:?} {report}");
             assert!(text.contains(wanted) && text.is_empty() == wanted.is_empty(), "{old:?}: {text}");
+        }
+    }
+
+    #[test]
+    fn statistics_are_awaited_only_if_no_link_has_work_or_is_stalled() {
+        for (messages, state, left, expected) in [
+            (Some(5), "running", 0, true),
+            (None, "running", 0, true),
+            (Some(0), "running", 0, false),
+            (Some(5), "running", 1, false),
+            (Some(5), "terminated", 0, false),
+        ] {
+            let old = [queue("q", messages)];
+            let progress =
+                Progress::forward(&link(&old[0], &json!({ "state": state, "left": left })), &old, &old);
+            assert_eq!(progress.awaits_statistics, expected, "{messages:?} {state} {left}");
+            assert_eq!(progress.is_complete(), messages == Some(0));
         }
     }
 

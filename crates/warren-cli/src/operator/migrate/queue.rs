@@ -132,6 +132,11 @@ impl Queue {
         self.messages.unwrap_or_default() + self.delayed > 0
     }
 
+    /// Whether an operator has stopped the queue's deliveries. Only Warren has this state.
+    pub(super) fn is_paused(&self) -> bool {
+        self.state == "paused"
+    }
+
     pub(super) fn is_unavailable(&self) -> bool {
         matches!(self.state.as_str(), "down" | "minority" | "stopped" | "crashed")
     }

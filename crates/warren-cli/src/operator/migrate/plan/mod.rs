@@ -49,6 +49,8 @@ struct Inventory {
     clients: Vec<Client>,
     /// The deprecated features with their states. Older brokers do not list them.
     deprecated_features: Vec<Value>,
+    /// The effective configuration of a Warren broker.
+    configuration: Option<String>,
 }
 
 /// The plan of a migration.
@@ -104,8 +106,12 @@ impl Plan {
     /// Reads the old broker, and checks the result against this cluster.
     pub(super) fn read(api: &Api, old: &OldBroker, options: &Options) -> Result<Self, Failure> {
         old.check_release()?;
+        let overview = old.get("/api/overview")?;
         let inventory = Inventory {
-            overview: old.get("/api/overview")?,
+            configuration: (text(&overview, "product_name") == "Warren")
+                .then(|| old.configuration())
+                .flatten(),
+            overview,
             definitions: old.get("/api/definitions")?,
             nodes: old.list("/api/nodes")?,
             queues: old.queues()?,
@@ -214,6 +220,12 @@ impl Plan {
             "Queues that are unavailable on the old broker",
             &unavailable,
             "Recover or delete them.",
+        );
+        push_finding(
+            &mut self.warnings,
+            "Queues that are paused on the old broker",
+            &names(queues, |queue| queue.is_paused() && self.queues.contains(&queue.name)),
+            "Their messages move only after `warren queues resume` there, and they are not paused here.",
         );
         push_finding(
             &mut self.differences,
@@ -419,10 +431,13 @@ impl Plan {
                  cannot list them. Name the other topics with `--retained-topics`.".to_owned());
         }
         let backends = plugins.iter().filter_map(|name| name.strip_prefix("rabbitmq_auth_backend_"));
+        // Warren lists all of its built-in plugins as enabled.
+        let is_used =
+            |name: &str| old.configuration.as_ref().is_none_or(|settings| uses_backend(settings, name));
         push_finding(
             &mut self.differences,
             "The configuration of these authentication backends does not move",
-            &backends.filter(|name| *name != "cache").collect::<Vec<_>>(),
+            &backends.filter(|name| *name != "cache" && is_used(name)).collect::<Vec<_>>(),
             "Give this cluster the same auth_backends and backend keys before clients connect to it.",
         );
         plugins.retain(|name| !is_built_in(name) && !IRRELEVANT_PLUGINS.contains(name));
@@ -533,6 +548,16 @@ fn administrators<'a>(users: impl Iterator<Item = &'a Value>) -> BTreeSet<String
         listed.chain(text(user, "tags").split(',')).any(|tag| tag.trim() == "administrator")
     };
     users.filter(is_administrator).map(|user| text(user, "name").to_owned()).collect()
+}
+
+/// Whether Warren's effective configuration selects a backend, with a line such as `# auth_backends.1 = "ldap"`.
+fn uses_backend(configuration: &str, backend: &str) -> bool {
+    // `oauth` is another name of `oauth2`.
+    let backend = backend.trim_end_matches('2');
+    configuration.lines().filter_map(|line| line.split_once(" = ")).any(|(key, value)| {
+        (key.contains("auth_backends.") || key.ends_with("cached_backend"))
+            && value.split('"').nth(1).is_some_and(|name| name.contains(backend))
+    })
 }
 
 /// Returns the name and process ID of each node. Names alone are not unique across clusters.

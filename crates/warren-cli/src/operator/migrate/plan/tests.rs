@@ -53,6 +53,20 @@ fn a_plan_lists_all_differences_and_blockers() {
 }
 
 #[test]
+fn a_warren_broker_has_only_the_backends_that_it_selects() {
+    let plugins = ["http", "ldap", "oauth2"].map(|name| format!("rabbitmq_auth_backend_{name}"));
+    let configuration = "http_listen = \"x\"\n# auth_backends.1 = \"cache\"  # /etc/oauth2.conf:1\n\
+                         # auth_cache.cached_backend = \"ldap\"  # /etc/oauth2.conf:2";
+    let inventory = Inventory {
+        nodes: vec![json!({ "enabled_plugins": plugins })],
+        configuration: Some(configuration.to_owned()),
+        ..Inventory::default()
+    };
+    let described = Plan::of(&inventory, None, "u").describe();
+    assert!(described.contains("backends does not move: ldap. "), "{described}");
+}
+
+#[test]
 fn amqp10_clients_are_warned_about_addresses_unless_the_old_broker_denies_version_1() {
     for (protocol, state, expected) in [
         ("AMQP 1-0", "permitted", true),
