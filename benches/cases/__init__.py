@@ -3,6 +3,7 @@
 from . import (
     backlogs,
     capacity,
+    definitions,
     everyday,
     features,
     message_groups,
@@ -24,6 +25,7 @@ GROUPS = {
     "protocols": protocols.CASES,
     "capacity": capacity.CASES,
     "sizing": sizing.CASES,
+    "definitions": definitions.CASES,
     "features": features.CASES,
     "message-groups": message_groups.CASES,
     "million-queues": million_queues.CASES,
