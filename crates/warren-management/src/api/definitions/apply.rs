@@ -22,6 +22,7 @@ use self::removals::Removals;
 use self::secrets::{check_links, without_password_hash};
 use super::Step;
 use super::errors::combine;
+use super::pipeline::pipeline;
 use super::round_trip::Occasion;
 use crate::api::ApiRequest;
 use crate::api::preview::force_required;
@@ -131,10 +132,12 @@ impl ApiRequest<'_> {
                     self.run_import(steps, limits, vhost).await?;
                 }
                 Stage::Alterations => {
-                    for (queue, command) in &alterations {
+                    pipeline(Vec::from_iter(&alterations), |(queue, command)| async move {
                         self.admin.alter_queue(command.clone()).await?;
                         self.details.add(format!("{queue}: {}", audit_entry(command, 0)));
-                    }
+                        Ok::<_, ApiError>(())
+                    })
+                    .await?;
                 }
                 Stage::DeletePolicies { operator } => self.delete_policies(&removals, *operator).await?,
             }

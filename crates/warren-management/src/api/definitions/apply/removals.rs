@@ -11,6 +11,7 @@ use warren_types::queue_arguments::QueueKind;
 
 use super::objects::{self, Identity};
 use crate::api::ApiRequest;
+use crate::api::definitions::pipeline::pipeline;
 use crate::error::ApiError;
 use crate::stats::count_by_stream;
 
@@ -96,28 +97,31 @@ impl ApiRequest<'_> {
     /// Deletes everything but the policies.
     pub(super) async fn delete_topology(&self, removals: &Removals, is_forced: bool) -> Result<(), ApiError> {
         // A shovel would declare its queues again.
-        for parameter in &removals.parameters {
+        pipeline(Vec::from_iter(&removals.parameters), |parameter| async move {
             self.delete_parameter(&parameter.component, &parameter.vhost, &parameter.name).await?;
-            self.record_deletion(&parameter_identity(parameter), Ok(()))?;
-        }
+            self.record_deletion(&parameter_identity(parameter), Ok(()))
+        })
+        .await?;
         // A queue that has got a message or a consumer since the preview stays, with its bindings.
         let is_conditional = !is_forced;
-        for queue in &removals.queues {
+        pipeline(Vec::from_iter(&removals.queues), |queue| async move {
             let result = self.admin.prune_queue(&queue.vhost, &queue.name, is_conditional).await;
-            self.record_deletion(&queue_identity(queue), result)?;
-        }
+            self.record_deletion(&queue_identity(queue), result)
+        })
+        .await?;
         let deleted: BTreeSet<&str> = removals.queues.iter().map(|queue| &*queue.name).collect();
-        for binding in &removals.bindings {
-            if !(binding.to_queue && deleted.contains(binding.destination.as_str())) {
-                self.record_deletion(&objects::binding(binding), self.admin.unbind(binding.clone()).await)?;
-            }
-        }
+        let mut bindings = Vec::from_iter(&removals.bindings);
+        bindings.retain(|binding| !(binding.to_queue && deleted.contains(binding.destination.as_str())));
+        pipeline(bindings, |binding| async move {
+            self.record_deletion(&objects::binding(binding), self.admin.unbind(binding.clone()).await)
+        })
+        .await?;
         // So does an exchange that a client has bound in the meantime.
-        for exchange in &removals.exchanges {
+        pipeline(Vec::from_iter(&removals.exchanges), |exchange| async move {
             let result = self.admin.delete_exchange(&exchange.vhost, &exchange.name, true).await;
-            self.record_deletion(&objects::exchange(exchange).0, result)?;
-        }
-        Ok(())
+            self.record_deletion(&objects::exchange(exchange).0, result)
+        })
+        .await
     }
 
     fn record_deletion(&self, object: &Identity, result: Result<(), AdminError>) -> Result<(), ApiError> {
