@@ -11,7 +11,7 @@ from .everyday import SYNC_MS
 
 
 def document(count: int) -> dict[str, list[dict[str, Any]]]:
-    """Ten objects for each service: a user with permissions, an exchange, a policy, two queues and four bindings."""
+    """Each service has a user with permissions, an exchange, a policy, two queues and four bindings."""
     services = [f"svc{number}" for number in range(count // 10)]
     queues = [(service, f"{service}.{kind}") for service in services for kind in ("jobs", "failed")]
     everything = {"configure": ".*", "write": ".*", "read": ".*"}
@@ -55,7 +55,12 @@ def imports(count: int, run: Run) -> Figures:
 
 
 CASES = [
-    Case("import-10000", "10,000 objects, with 2 ms syncs", partial(imports, 10_000), targets=[Target("import, s", at_most=10)]),
+    Case(
+        "import-10000",
+        "10,000 objects, with 2 ms syncs",
+        partial(imports, 10_000),
+        targets=[Target("import, s", at_most=10)],
+    ),
     Case(
         "import-50000",
         "five times as many",

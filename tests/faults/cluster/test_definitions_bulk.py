@@ -29,7 +29,9 @@ def every_kind(prefix: str) -> Document:
     names = [f"{prefix}{number}" for number in range(EACH)]
     access = {"configure": ".*", "write": ".*", "read": ".*"}
     return {
-        "users": [{"name": name, "password": name, "tags": "", "limits": {"max-channels": 5}} for name in names],
+        "users": [
+            {"name": name, "password": name, "tags": "", "limits": {"max-channels": 5}} for name in names
+        ],
         # RabbitMQ exports limits like this.
         "vhosts": [{"name": name, "description": "d", "limits": {}} for name in names],
         "permissions": [{"user": name, "vhost": name, **access} for name in names],
@@ -45,7 +47,9 @@ def every_kind(prefix: str) -> Document:
                 {"component": "federation-upstream", "name": "u", "value": {"uri": "amqp://"}},
             )
         ],
-        "policies": [{"vhost": name, "name": "p", "pattern": "^q", "definition": {"max-length": 9}} for name in names],
+        "policies": [
+            {"vhost": name, "name": "p", "pattern": "^q", "definition": {"max-length": 9}} for name in names
+        ],
         "exchanges": [{"vhost": name, "name": "x", "type": "topic"} for name in names],
         "queues": [{"vhost": name, "name": "q", "durable": True} for name in names],
         "bindings": [binding("x", "q", "k") | {"vhost": name} for name in names],
@@ -53,7 +57,13 @@ def every_kind(prefix: str) -> Document:
 
 
 def binding(source: str, queue: str, key: str) -> Document:
-    return {"vhost": "/", "source": source, "destination": queue, "destination_type": "queue", "routing_key": key}
+    return {
+        "vhost": "/",
+        "source": source,
+        "destination": queue,
+        "destination_type": "queue",
+        "routing_key": key,
+    }
 
 
 @pytest.fixture(scope="module")

@@ -1,4 +1,4 @@
-"""A migration accepts what real brokers have: RabbitMQ 3's settings, shovels, paused queues and stale statistics."""
+"""A migration accepts RabbitMQ 3's settings, running shovels, paused queues and stale statistics."""
 
 import contextlib
 from collections.abc import Callable
@@ -36,7 +36,9 @@ def test_the_settings_of_rabbitmq_3_are_accepted(binary: Any, old: Any, new: Any
             body["queues"][0]["arguments"]["x-queue-version"] = 1
             for policy, priority, keys in ("aws", 1, {"ha-mode": "all"}), ("cap", 0, {"max-length": 9}):
                 value = {"pattern": ".*", "apply-to": "queues", "priority": priority, "definition": keys}
-                body["parameters"].append({"vhost": "/", "component": "operator_policy", "name": policy, "value": value})
+                body["parameters"].append(
+                    {"vhost": "/", "component": "operator_policy", "name": policy, "value": value}
+                )
 
     old.declare(name)
     with contextlib.closing(Edited(old, edit)) as api:
@@ -49,7 +51,9 @@ def test_the_settings_of_rabbitmq_3_are_accepted(binary: Any, old: Any, new: Any
     assert policies == ["aws", "cap"]
 
 
-def test_a_plan_names_a_paused_queue_and_no_unused_backend(binary: Any, old: Any, new: Any, name: str) -> None:
+def test_a_plan_names_a_paused_queue_and_no_unused_backend(
+    binary: Any, old: Any, new: Any, name: str
+) -> None:
     old.declare(name)
     assert old.cluster.nodes[0].ask("queues", "pause", name)[0] == 0
     eventually(lambda: old.http("GET", "/queues")[1][0]["state"] == "paused", "the listing shows the pause")
@@ -57,7 +61,9 @@ def test_a_plan_names_a_paused_queue_and_no_unused_backend(binary: Any, old: Any
     assert f"paused on the old broker: {name}." in plan and "backends" not in plan
 
 
-def test_finish_outlasts_stale_statistics_and_names_the_old_shovels(binary: Any, old: Any, new: Any, name: str) -> None:
+def test_finish_outlasts_stale_statistics_and_names_the_old_shovels(
+    binary: Any, old: Any, new: Any, name: str
+) -> None:
     # `finish` polls every 2 s, and gives up on a stalled link after 30 s.
     stale_polls = 0
 
