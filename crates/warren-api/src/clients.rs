@@ -187,6 +187,8 @@ objects! {
         pub messages_unacknowledged?: u64,
         /// How long the consumer has held its oldest delivery, in milliseconds. Absent if it holds none.
         pub oldest_delivery_age_ms?: u64,
+        /// The offset of the last message that the consumer has received from a stream. Absent for the stream protocol.
+        pub offset?: u64,
     }
 
     /// Identifies a queue.

@@ -32,6 +32,8 @@ objects! {
         pub page_count: u64,
         /// Maximum number of items per page.
         pub page_size: u64,
+        /// The nodes that did not respond, and whose clients are missing from the list. Absent if there are none.
+        pub unresponsive_nodes?: Vec<String>,
     }
 
     /// An event in the `/api/warren/events` stream. Exactly one of `value`, `changes` and `error` is present.
@@ -49,3 +51,6 @@ objects! {
         pub reason?: Value,
     }
 }
+
+/// The response header that names the nodes whose share is missing from a list, separated by commas.
+pub const UNRESPONSIVE_NODES_HEADER: &str = "x-warren-unresponsive-nodes";

@@ -19,9 +19,10 @@ objects! {
         /// The list of problems that `state`, `reasons` and `warnings` summarize.
         pub problems: Vec<Problem>,
         /// Messages that are ready, unacknowledged or waiting for a retry, excluding streams and internal queues.
-        pub messages: u64,
+        /// Absent if a queue's leader did not respond.
+        pub messages?: u64,
         /// The rate of change of `messages`.
-        pub messages_details: Rate,
+        pub messages_details?: Rate,
     }
 
     /// A problem in the cluster.

@@ -46,10 +46,10 @@ objects! {
         pub is_op_policy_updating_enabled: bool,
         /// Included for compatibility with RabbitMQ. Always 0.
         pub statistics_db_event_queue: u64,
-        /// Message counters and rates.
+        /// Message counters and rates. A counter is absent if a node did not report its share.
         pub message_stats: MessageStats,
-        /// Connection, channel and queue churn.
-        pub churn_rates: ChurnRates,
+        /// Connection, channel and queue churn. Absent if a node did not respond.
+        pub churn_rates?: ChurnRates,
         /// Messages in the queues that the user can see.
         pub queue_totals: QueueTotals,
         /// Like `queue_totals`, but without streams and MQTT's internal queues, which keep their messages.
@@ -64,30 +64,30 @@ objects! {
         pub contexts?: Vec<WebContext>,
     }
 
-    /// Message counts, summed over queues.
+    /// Message counts, summed over queues. All are absent if a queue's leader did not respond.
     pub struct QueueTotals {
         /// Messages that are ready, unacknowledged or waiting for a retry.
-        pub messages: u64,
+        pub messages?: u64,
         /// The rate of change of `messages`.
-        pub messages_details: Rate,
+        pub messages_details?: Rate,
         /// Messages ready for delivery.
-        pub messages_ready: u64,
+        pub messages_ready?: u64,
         /// The rate of change of `messages_ready`.
-        pub messages_ready_details: Rate,
+        pub messages_ready_details?: Rate,
         /// Messages delivered but not yet acknowledged.
-        pub messages_unacknowledged: u64,
+        pub messages_unacknowledged?: u64,
         /// The rate of change of `messages_unacknowledged`.
-        pub messages_unacknowledged_details: Rate,
+        pub messages_unacknowledged_details?: Rate,
     }
 
-    /// Counts of the objects in the cluster.
+    /// Counts of the objects in the cluster. A count is absent if a node did not report its share.
     pub struct ObjectTotals {
         /// Client connections.
-        pub connections: u64,
+        pub connections?: u64,
         /// Open channels.
-        pub channels: u64,
+        pub channels?: u64,
         /// Consumers.
-        pub consumers: u64,
+        pub consumers?: u64,
         /// Exchanges.
         pub exchanges: u64,
         /// Queues.

@@ -123,6 +123,8 @@ objects! {
         pub garbage_collection?: GarbageCollection,
         /// The consumers. Absent in lists.
         pub consumer_details?: Vec<Consumer>,
+        /// The nodes that did not respond, and whose consumers are missing from `consumer_details`.
+        pub unresponsive_nodes?: Vec<String>,
         /// The tag of the single active consumer. Absent in lists.
         pub single_active_consumer_tag?: Option<String>,
         /// The tag of the exclusive consumer. Absent in lists.

@@ -3,7 +3,7 @@
 objects! {
     /// A metric's rate of change, and its history if the request asked for it.
     pub struct Rate {
-        /// Change per second, over the last few seconds.
+        /// Change per second, as a weighted mean over the last ten seconds.
         pub rate: f64,
         /// Past values, newest first.
         pub samples?: Vec<Sample>,

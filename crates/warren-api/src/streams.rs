@@ -55,6 +55,8 @@ objects! {
     pub struct StreamConnectionDetails {
         /// The connection's name.
         pub name: String,
+        /// The name that the client gave its connection.
+        pub user_provided_name?: String,
         /// The node that the client is connected to.
         pub node: String,
         /// The authenticated user.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::stats::{MessageStats, Rate};
 
 objects! {
-    /// A virtual host.
+    /// A virtual host. A figure is absent if a node did not report its share.
     pub struct Vhost {
         /// The virtual host's name.
         pub name: String,
@@ -24,25 +24,25 @@ objects! {
         /// The virtual host's state by node name. Every running node is listed as `running`.
         pub cluster_state: BTreeMap<String, String>,
         /// Messages that are ready, unacknowledged or waiting for a retry.
-        pub messages: u64,
+        pub messages?: u64,
         /// Messages ready for delivery.
-        pub messages_ready: u64,
+        pub messages_ready?: u64,
         /// Messages delivered but not yet acknowledged.
-        pub messages_unacknowledged: u64,
+        pub messages_unacknowledged?: u64,
         /// The rate of change of `messages`.
-        pub messages_details: Rate,
+        pub messages_details?: Rate,
         /// The rate of change of `messages_ready`.
-        pub messages_ready_details: Rate,
+        pub messages_ready_details?: Rate,
         /// The rate of change of `messages_unacknowledged`.
-        pub messages_unacknowledged_details: Rate,
+        pub messages_unacknowledged_details?: Rate,
         /// Bytes received from clients.
-        pub recv_oct: u64,
+        pub recv_oct?: u64,
         /// The rate of change of `recv_oct`.
-        pub recv_oct_details: Rate,
+        pub recv_oct_details?: Rate,
         /// Bytes sent to clients.
-        pub send_oct: u64,
+        pub send_oct?: u64,
         /// The rate of change of `send_oct`.
-        pub send_oct_details: Rate,
+        pub send_oct_details?: Rate,
         /// Message counters. Absent until the virtual host has had traffic.
         pub message_stats?: MessageStats,
     }

@@ -114,12 +114,13 @@ impl Management {
         self.report_listeners();
     }
 
-    /// Records the cluster's problems in this node's timeline, until the future is dropped. Returns at once if no broker
-    /// is attached.
-    pub fn record_problems(self) -> BoxFuture<'static, ()> {
+    /// Records the cluster's problems in this node's timeline and retries postponed logouts, until the future is dropped.
+    /// Returns at once if no broker is attached.
+    pub fn run_background_tasks(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             if let Some(admin) = self.admin() {
-                timeline::problems::watch(Arc::clone(admin), &self.stats).await;
+                let problems = timeline::problems::watch(Arc::clone(admin), &self.stats);
+                tokio::join!(problems, self.sessions.replicate_logouts(admin));
             }
         })
     }

@@ -201,7 +201,7 @@ fn cluster_metrics(page: &mut Page, admin: &Operator) {
             time,
         );
     }
-    let shards = admin.shards();
+    let shards = admin.current_shards();
     let leader_is_here =
         |shard: &&warren_broker::admin::ShardInfo| this.is_some_and(|node| shard.leader == Some(node.id));
     let count = |filter: &dyn Fn(&warren_broker::admin::ShardInfo) -> bool| {

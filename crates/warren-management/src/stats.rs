@@ -3,6 +3,7 @@
 mod cache;
 mod census;
 mod directory;
+mod growth;
 mod id_map;
 pub(crate) mod parked;
 mod problems;
@@ -19,8 +20,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::census::{QueueStats, SNAPSHOT_MAX_AGE, Snapshot, Totals, per_second};
+pub(crate) use self::census::{QueueStats, SNAPSHOT_MAX_AGE, Snapshot, Totals};
 pub(crate) use self::directory::{Directory, Entry, Position};
+pub(crate) use self::growth::{Growth, per_second};
 pub(crate) use self::problems::{Problems, local_findings};
 pub(crate) use self::queue_table::{QueueResponses, QueueTable};
 pub(crate) use self::samples::{Ranges, SampleStore, Subject};

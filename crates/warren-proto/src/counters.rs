@@ -12,6 +12,28 @@ macro_rules! counters {
         }
 
         impl $name {
+            /// The number of counters.
+            pub const COUNT: usize = [$(stringify!($field)),*].len();
+
+            /// Returns the counters in the order of their fields.
+            #[must_use]
+            pub fn to_array(self) -> [u64; $name::COUNT] {
+                [$(self.$field),*]
+            }
+
+            /// The inverse of [`Self::to_array`].
+            #[must_use]
+            pub fn from_array(values: [u64; $name::COUNT]) -> Self {
+                let [$($field),*] = values;
+                Self { $($field),* }
+            }
+
+            /// Converts the increases in `period_ms` to rates that can be added.
+            #[must_use]
+            pub fn rescaled(self, period_ms: u64) -> Self {
+                Self { $($field: warren_types::rates::rescale(self.$field, period_ms),)* }
+            }
+
             /// Returns the increase in each counter since `earlier`.
             #[must_use]
             pub fn since(self, earlier: Self) -> Self {

@@ -465,7 +465,7 @@ pub struct Counts {
     pub total: QueueCounters,
     /// The part of `total` that earlier leaders counted before the shard moved towards its traffic.
     pub inherited: QueueCounters,
-    /// The increase in the counters over the last `recent_ms` milliseconds.
+    /// The current rates of the counters, per `recent_ms` milliseconds.
     pub recent: QueueCounters,
     /// The period that `recent` covers, in milliseconds.
     pub recent_ms: u64,
@@ -521,6 +521,12 @@ pub struct Detail {
     pub parked: warren_types::parking::Parked,
     /// The number of parked messages that this leader has evicted.
     pub evicted: u64,
+    /// The rate of change of the number of ready messages, per [`Counts::recent_ms`].
+    pub ready_growth: i64,
+    /// The same for the unacknowledged messages.
+    pub unacked_growth: i64,
+    /// The same for the messages that wait for a retry.
+    pub retrying_growth: i64,
 }
 
 counters! {

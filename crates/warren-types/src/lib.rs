@@ -21,6 +21,7 @@ mod names;
 pub mod parking;
 mod queue;
 pub mod queue_arguments;
+pub mod rates;
 mod reply;
 pub mod request;
 pub mod sasl;

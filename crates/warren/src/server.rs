@@ -304,7 +304,9 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments) -> Result<(), Fai
     tracing::info!(address = %cluster_listen, "listening for cluster peers");
     management.add_listener("clustering", cluster_listen, None);
     management.attach(node.admin(), &LinkOperations);
-    tokio::spawn(node.admission().closing.run_until_cancelled_owned(management.clone().record_problems()));
+    tokio::spawn(
+        node.admission().closing.run_until_cancelled_owned(management.clone().run_background_tasks()),
+    );
     let links = Links::start(node.admin(), local);
 
     let warnings = definitions::warn_about_legacy_policies(node.admin());

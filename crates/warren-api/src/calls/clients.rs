@@ -106,7 +106,7 @@ call_types! {
         pub consumers: Vec<ConsumerInfo>,
         /// The channel's traffic counters.
         pub total: ChannelCounts,
-        /// The increase in the traffic counters over the last `recent_ms` milliseconds.
+        /// The current rates of the traffic counters, per `recent_ms` milliseconds.
         pub recent: ChannelCounts,
         /// The period that `recent` covers, in milliseconds.
         pub recent_ms: u64,
@@ -168,6 +168,8 @@ call_types! {
         pub subscription: u64,
         /// The acknowledgement timeout in milliseconds; 0 means none.
         pub timeout_ms: u64,
+        /// The offset of the last message that a stream has delivered to the consumer.
+        pub offset: Option<u64>,
     }
 
     /// Closes a connection with reply code 320. The response is whether the node has the connection.

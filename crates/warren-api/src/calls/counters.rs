@@ -1,5 +1,7 @@
 //! Calls for the traffic counters of a node's clients.
 
+use warren_types::rates::{PERIOD_MS, rescale};
+
 /// Defines a struct of counters, with addition and subtraction.
 macro_rules! counters {
     ($(#[$doc:meta])* $name:ident { $($(#[$what:meta])* $field:ident,)* }) => {
@@ -12,6 +14,28 @@ macro_rules! counters {
         }
 
         impl $name {
+            /// The number of counters.
+            pub const COUNT: usize = [$(stringify!($field)),*].len();
+
+            /// Returns the counters in the order of their fields.
+            #[must_use]
+            pub fn to_array(self) -> [u64; $name::COUNT] {
+                [$(self.$field),*]
+            }
+
+            /// The inverse of [`Self::to_array`].
+            #[must_use]
+            pub fn from_array(values: [u64; $name::COUNT]) -> Self {
+                let [$($field),*] = values;
+                Self { $($field),* }
+            }
+
+            /// Converts the increases in `period_ms` to rates that can be added.
+            #[must_use]
+            pub fn rescaled(self, period_ms: u64) -> Self {
+                Self { $($field: warren_types::rates::rescale(self.$field, period_ms),)* }
+            }
+
             /// Returns the increase in each counter since `earlier`.
             #[must_use]
             pub fn since(self, earlier: Self) -> Self {
@@ -36,10 +60,12 @@ call_types! {
     pub struct Flow {
         /// The totals since the node started.
         pub total: Traffic,
-        /// The increase over the last `recent_ms` milliseconds.
+        /// The current rates, as increases per `recent_ms` milliseconds.
         pub recent: Traffic,
-        /// The period that `recent` covers, in milliseconds.
+        /// The period of `recent`, in milliseconds.
         pub recent_ms: u64,
+        /// The actual increase in the last few seconds.
+        pub increase: Traffic,
     }
 
     /// Gets the publish counters of a node's clients for each exchange.
@@ -56,9 +82,9 @@ call_types! {
         pub publish_in: u64,
         /// Messages routed out of the exchange, counted once per destination queue.
         pub publish_out: u64,
-        /// The increase of `publish_in` in the last `recent_ms` milliseconds.
+        /// The current rate of `publish_in`, per `recent_ms` milliseconds.
         pub recent_in: u64,
-        /// The increase of `publish_out` in the last `recent_ms` milliseconds.
+        /// The current rate of `publish_out`, per `recent_ms` milliseconds.
         pub recent_out: u64,
         /// The period that `recent_in` and `recent_out` cover, in milliseconds.
         pub recent_ms: u64,
@@ -80,7 +106,7 @@ call_types! {
         pub vhost: String,
         /// The message counters.
         pub total: ChannelCounts,
-        /// The increase of `total` in the last `sockets.recent_ms` milliseconds.
+        /// The current rate of `total`, per `sockets.recent_ms` milliseconds.
         pub recent: ChannelCounts,
         /// The bytes transferred.
         pub sockets: SocketStats,
@@ -99,12 +125,48 @@ call_types! {
         pub writes: u64,
         /// Bytes waiting to be sent to the client.
         pub waiting: u64,
-        /// The increase of `received` in the last `recent_ms` milliseconds.
+        /// The current rate of `received`, per `recent_ms` milliseconds.
         pub recent_received: u64,
-        /// The increase of `sent` in the last `recent_ms` milliseconds.
+        /// The current rate of `sent`, per `recent_ms` milliseconds.
         pub recent_sent: u64,
         /// The period of the recent counts, in milliseconds.
         pub recent_ms: u64,
+    }
+}
+
+impl Flow {
+    /// Adds another node's traffic.
+    pub fn add_node(&mut self, other: &Self) {
+        self.total = self.total.saturating_add(other.total);
+        self.recent =
+            self.recent.rescaled(self.recent_ms).saturating_add(other.recent.rescaled(other.recent_ms));
+        self.recent_ms = PERIOD_MS;
+        self.increase = self.increase.saturating_add(other.increase);
+    }
+}
+
+impl ExchangeFlow {
+    /// Adds another node's traffic of the same exchange.
+    pub fn add_node(&mut self, other: &Self) {
+        let add = |own, others| rescale(own, self.recent_ms).saturating_add(rescale(others, other.recent_ms));
+        let (recent_in, recent_out) =
+            (add(self.recent_in, other.recent_in), add(self.recent_out, other.recent_out));
+        (self.recent_in, self.recent_out, self.recent_ms) = (recent_in, recent_out, PERIOD_MS);
+        self.publish_in += other.publish_in;
+        self.publish_out += other.publish_out;
+        self.confirmed += other.confirmed;
+        self.returned += other.returned;
+        self.dropped += other.dropped;
+    }
+}
+
+impl VhostFlow {
+    /// Adds the traffic of another node or virtual host.
+    pub fn include(&mut self, other: &Self) {
+        let rates = |flow: &Self| flow.recent.rescaled(flow.sockets.recent_ms);
+        self.recent = rates(self).saturating_add(rates(other));
+        self.total = self.total.saturating_add(other.total);
+        self.sockets = self.sockets.saturating_add(other.sockets);
     }
 }
 
@@ -118,9 +180,11 @@ impl SocketStats {
             sent: self.sent.saturating_add(other.sent),
             writes: self.writes.saturating_add(other.writes),
             waiting: self.waiting.saturating_add(other.waiting),
-            recent_received: self.recent_received.saturating_add(other.recent_received),
-            recent_sent: self.recent_sent.saturating_add(other.recent_sent),
-            recent_ms: self.recent_ms.max(other.recent_ms),
+            recent_received: rescale(self.recent_received, self.recent_ms)
+                .saturating_add(rescale(other.recent_received, other.recent_ms)),
+            recent_sent: rescale(self.recent_sent, self.recent_ms)
+                .saturating_add(rescale(other.recent_sent, other.recent_ms)),
+            recent_ms: PERIOD_MS,
         }
     }
 }

@@ -275,6 +275,14 @@ kinds! {
         .summary("Queues have a policy conflict: {}")
         .remedy("Change the policy's definition, or narrow its pattern so that it does not match these queues")
         .for_vhost_users();
+    MISSING_DEAD_LETTER_TARGET = warning("missing_dead_letter_target", "dead letter destinations do not exist")
+        .summary("Queues send their dead letters to a destination that does not exist: {}")
+        .remedy("Declare the destination, or correct the queue's dead-letter settings. `warren queues explain QUEUE` \
+            shows where they come from")
+        .for_vhost_users();
+    MISSING_UPSTREAM = warning("missing_upstream", "federation upstreams do not exist")
+        .summary("Federation upstreams do not exist, so no link runs to them: {}")
+        .remedy("Define the upstream in the same virtual host, or correct its name");
     LEGACY_POLICIES = warning("legacy_policies", "policies keep their legacy reach")
         .summary("Policies keep their legacy reach, and may match other queues than in RabbitMQ: {}")
         .remedy("First check which limits would apply with RabbitMQ's reach, because they can delete messages; \

@@ -130,6 +130,23 @@ impl Findings {
         self.add_of_queue(kinds::POLICY_CONFLICT, vhost, name, subject);
     }
 
+    /// Adds a queue whose dead letters have nowhere to go.
+    pub fn add_missing_target(&mut self, vhost: &str, name: &str, target: &DeadLetterTarget) {
+        self.add_of_queue(kinds::MISSING_DEAD_LETTER_TARGET, vhost, name, || match target {
+            DeadLetterTarget::Exchange(exchange) => {
+                format!("{} (exchange '{exchange}')", qualified(vhost, name))
+            }
+            DeadLetterTarget::Queue(queue) => format!("{} (queue '{queue}')", qualified(vhost, name)),
+        });
+    }
+
+    /// Adds an upstream or an upstream set that a policy selects, but that is not defined.
+    pub fn add_missing_upstream(&mut self, vhost: &str, policy: &str, upstream: &str) {
+        self.add_in_vhost(kinds::MISSING_UPSTREAM, vhost, || {
+            format!("{upstream} of policy {}", qualified(vhost, policy))
+        });
+    }
+
     /// Adds an MQTT session that has been offline for a long time. `queue` is one of its queues.
     pub fn add_abandoned_session(
         &mut self,

@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use warren_api::calls::{ChannelCounts, ExchangeFlow};
+use warren_types::UnixMillis;
+use warren_types::rates::{PERIOD_MS, RateWindow};
 
-use super::window::Window;
+use crate::clock;
 
 #[derive(Debug, Default)]
 pub(crate) struct ExchangeCounters {
@@ -14,11 +16,11 @@ pub(crate) struct ExchangeCounters {
     confirmed: AtomicU64,
     returned: AtomicU64,
     dropped: AtomicU64,
-    window: Mutex<Window<(u64, u64)>>,
+    window: Mutex<RateWindow<2>>,
 }
 
 impl ExchangeCounters {
-    pub(crate) fn add(&self, counts: &ChannelCounts) {
+    pub(crate) fn add(&self, counts: &ChannelCounts, now: UnixMillis) {
         for (counter, count) in [
             (&self.published, counts.publish),
             (&self.routed, counts.routed),
@@ -30,20 +32,30 @@ impl ExchangeCounters {
                 counter.fetch_add(count, Ordering::Relaxed);
             }
         }
+        // Publishers must not wait for each other. The next sample includes what this one misses.
+        if counts.publish > 0
+            && let Some(mut window) = self.window.try_lock()
+        {
+            window.record(self.in_and_out(), now);
+        }
+    }
+
+    fn in_and_out(&self) -> [u64; 2] {
+        [&self.published, &self.routed].map(|counter| counter.load(Ordering::Relaxed))
     }
 
     pub(crate) fn snapshot(&self, vhost: &str, name: String) -> ExchangeFlow {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let (publish_in, publish_out) = (count(&self.published), count(&self.routed));
-        let ((earlier_in, earlier_out), recent_ms) = self.window.lock().sample((publish_in, publish_out));
+        let [publish_in, publish_out] = self.in_and_out();
+        let [recent_in, recent_out] = self.window.lock().rates(clock::now());
         ExchangeFlow {
             vhost: vhost.to_owned(),
             name,
             publish_in,
             publish_out,
-            recent_in: publish_in.saturating_sub(earlier_in),
-            recent_out: publish_out.saturating_sub(earlier_out),
-            recent_ms,
+            recent_in,
+            recent_out,
+            recent_ms: PERIOD_MS,
             confirmed: count(&self.confirmed),
             returned: count(&self.returned),
             dropped: count(&self.dropped),

@@ -13,4 +13,3 @@ mod tally;
 pub(crate) mod traffic;
 pub(crate) mod unroutable;
 pub(crate) mod vhost_counts;
-pub(crate) mod window;

@@ -428,6 +428,15 @@ impl Clients {
         )
     }
 
+    /// Updates the rates of the node, its virtual hosts and its sockets, whose counters change too often to sample each
+    /// change.
+    pub(crate) fn sample_rates(&self, vhosts: &[VhostMeter]) {
+        self.traffic.snapshot();
+        self.vhost_flows(vhosts);
+        let now = crate::clock::now();
+        self.open.read().values().for_each(|entry| entry.flow.record_sample(now));
+    }
+
     /// Returns the number of channels that have published.
     pub(crate) fn publishers(&self) -> u64 {
         let open = self.open.read();

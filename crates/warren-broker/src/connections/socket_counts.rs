@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use warren_api::calls::SocketStats;
+use warren_types::UnixMillis;
+use warren_types::rates::{PERIOD_MS, RateWindow};
 
-use super::window::Window;
+use crate::clock;
 
 /// Bytes transferred on a connection's socket, as counted by its task.
 #[derive(Debug, Default)]
@@ -17,7 +19,7 @@ pub(crate) struct SocketCounters {
     written: AtomicU64,
     /// The bytes waiting to be written.
     pub(crate) unwritten: AtomicU64,
-    window: Mutex<Window<(u64, u64)>>,
+    window: Mutex<RateWindow<2>>,
 }
 
 impl SocketCounters {
@@ -39,16 +41,17 @@ impl SocketCounters {
         self.reads.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the totals with their recent increase.
+    /// Updates the rates.
+    pub(crate) fn record_sample(&self, now: UnixMillis) {
+        self.window.lock().record([self.read(), self.written()], now);
+    }
+
+    /// Returns the totals with their rates.
     pub(crate) fn sample(&self) -> SocketStats {
-        let totals = self.totals();
-        let ((received, sent), recent_ms) = self.window.lock().sample((totals.received, totals.sent));
-        SocketStats {
-            recent_received: totals.received.saturating_sub(received),
-            recent_sent: totals.sent.saturating_sub(sent),
-            recent_ms,
-            ..totals
-        }
+        let now = clock::now();
+        self.record_sample(now);
+        let [recent_received, recent_sent] = self.window.lock().rates(now);
+        SocketStats { recent_received, recent_sent, recent_ms: PERIOD_MS, ..self.totals() }
     }
 
     pub(crate) fn totals(&self) -> SocketStats {

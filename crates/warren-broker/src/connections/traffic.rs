@@ -1,13 +1,13 @@
-//! Traffic counters of this node's clients, as RabbitMQ counts them. They only increase; rates are computed
-//! from two samples.
+//! Traffic counters of this node's clients, as RabbitMQ counts them. They only increase.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use warren_api::calls::{Flow, Traffic};
+use warren_types::rates::{PERIOD_MS, RateWindow};
 
 use super::sizes::SizeCounters;
-use super::window::Window;
+use crate::clock;
 
 /// Cumulative traffic counters for a node or for one protocol.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ pub(crate) struct Counters {
     evict_parked_max_bytes: AtomicU64,
     evict_parked_index_size: AtomicU64,
     drop_parked_limit: AtomicU64,
-    window: Mutex<Window<Traffic>>,
+    window: Mutex<RateWindow<{ Traffic::COUNT }>>,
 }
 
 impl Counters {
@@ -121,11 +121,13 @@ impl Counters {
         }
     }
 
-    /// Returns the current values of all counters, and their increase since an earlier sample.
+    /// Takes a sample, and returns the current values of all counters with their rates.
     pub(crate) fn snapshot(&self) -> Flow {
-        let total = self.total();
-        let (before, recent_ms) = self.window.lock().sample(total);
-        Flow { total, recent: total.since(before), recent_ms }
+        let mut window = self.window.lock();
+        let (total, now) = (self.total(), clock::now());
+        window.record(total.to_array(), now);
+        let [recent, increase] = [window.rates(now), window.increases(now)].map(Traffic::from_array);
+        Flow { total, recent, recent_ms: PERIOD_MS, increase }
     }
 }
 
@@ -148,6 +150,6 @@ mod tests {
         counters.add(Traffic { channel_closed: 1, ..Traffic::default() });
         let flow = counters.snapshot();
         let total = Traffic { publish: 2, confirm: 2, channel_closed: 1, ..Traffic::default() };
-        assert_eq!((flow.total, flow.recent, flow.recent_ms), (total, total, 5_000));
+        assert_eq!((flow.total, flow.increase), (total, total));
     }
 }

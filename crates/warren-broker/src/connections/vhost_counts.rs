@@ -7,9 +7,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use warren_api::calls::{ChannelCounts, SocketStats, VhostFlow};
 use warren_raft::CatalogueHandle;
+use warren_types::rates::{PERIOD_MS, RateWindow};
 
 use super::meters::{Meter, Meters};
-use super::window::Window;
+use crate::clock;
 
 /// The traffic of one or more connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +34,8 @@ impl Usage {
 #[derive(Debug, Default)]
 pub(crate) struct VhostCounters {
     closed: Mutex<Usage>,
-    window: Mutex<Window<Usage>>,
+    messages: Mutex<RateWindow<{ ChannelCounts::COUNT }>>,
+    bytes: Mutex<RateWindow<2>>,
 }
 
 pub(crate) type VhostMeter = Arc<Meter<VhostCounters>>;
@@ -67,27 +69,26 @@ impl ClosedUsage {
     }
 }
 
-/// Returns the totals of each of `vhosts`, given the open connections.
+/// Takes a sample, and returns the totals and rates of each of `vhosts`, given the open connections.
 pub(crate) fn vhost_flows<'a>(
     vhosts: &[VhostMeter],
     open: impl Iterator<Item = (&'a VhostMeter, Usage)>,
 ) -> Vec<VhostFlow> {
     let mut sums: HashMap<_, Usage> = HashMap::new();
     open.for_each(|(vhost, usage)| sums.entry(Arc::as_ptr(vhost)).or_default().include(&usage));
+    let now = clock::now();
     let flows = vhosts.iter().map(|meter| {
         let mut total = sums.remove(&Arc::as_ptr(meter)).unwrap_or_default();
         total.include(&meter.counters.closed.lock());
-        let (before, recent_ms) = meter.counters.window.lock().sample(total);
+        let (mut messages, mut bytes) = (meter.counters.messages.lock(), meter.counters.bytes.lock());
+        messages.record(total.messages.to_array(), now);
+        bytes.record([total.sockets.received, total.sockets.sent], now);
+        let [recent_received, recent_sent] = bytes.rates(now);
         VhostFlow {
             vhost: meter.vhost.to_string(),
             total: total.messages,
-            recent: total.messages.since(before.messages),
-            sockets: SocketStats {
-                recent_received: total.sockets.received.saturating_sub(before.sockets.received),
-                recent_sent: total.sockets.sent.saturating_sub(before.sockets.sent),
-                recent_ms,
-                ..total.sockets
-            },
+            recent: ChannelCounts::from_array(messages.rates(now)),
+            sockets: SocketStats { recent_received, recent_sent, recent_ms: PERIOD_MS, ..total.sockets },
         }
     });
     flows.collect()

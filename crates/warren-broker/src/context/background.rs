@@ -34,6 +34,12 @@ const FORGET_INTERVAL: Duration = Duration::from_secs(2);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the counters of a deleted exchange may stay in memory.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
+/// The minimum interval between two samples of the rates. A longer one distorts the rate of occasional traffic.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// The additional pause for each connection and virtual host, which bounds the CPU share of sampling.
+const SAMPLE_PAUSE_PER_OBJECT: Duration = Duration::from_micros(50);
+/// The maximum of that pause. Samples that are two seconds apart still give the exact rate of steady traffic.
+const SAMPLE_PAUSE_MAX: Duration = Duration::from_millis(1_800);
 
 impl Broker {
     /// Starts hosting the queues of a shard that this node has been elected to lead.
@@ -203,6 +209,19 @@ pub(crate) async fn renew_catalogue_lease(broker: Arc<Broker>, running: Cancella
     while running.run_until_cancelled(warren_raft::pause(CATALOGUE_RENEWAL)).await.is_some() {
         if broker.clients.len() > 0 {
             broker.raft().renew_catalogue_lease();
+        }
+    }
+}
+
+/// Samples the counters of this node's clients, so that their rates do not depend on when they were last requested.
+pub(crate) async fn sample_rates(broker: Arc<Broker>, running: CancellationToken) {
+    loop {
+        let vhosts = broker.clients.closed.meters(broker.catalogue());
+        broker.clients.sample_rates(&vhosts);
+        let objects = u32::try_from(broker.clients.len() + vhosts.len()).unwrap_or(u32::MAX);
+        let pause = SAMPLE_INTERVAL + SAMPLE_PAUSE_PER_OBJECT.saturating_mul(objects).min(SAMPLE_PAUSE_MAX);
+        if running.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+            return;
         }
     }
 }

@@ -17,6 +17,8 @@ pub const SHOVEL: &str = "shovel";
 pub const UPSTREAM: &str = "federation-upstream";
 /// The runtime parameter component for upstream sets.
 pub const UPSTREAM_SET: &str = "federation-upstream-set";
+/// The implicit upstream set that contains every upstream.
+pub const ALL_UPSTREAMS_SET: &str = "all";
 /// The policy key that selects upstreams by a name pattern.
 pub const UPSTREAM_PATTERN: &str = "federation-upstream-pattern";
 /// The prefix of the global parameters that hold the state of links.

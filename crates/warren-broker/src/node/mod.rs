@@ -271,6 +271,7 @@ impl Node {
             running.clone().run_until_cancelled_owned(background::notify_access_changes(Arc::clone(&broker))),
         );
         tokio::spawn(background::prune_meters(Arc::clone(&broker), running.clone()));
+        tokio::spawn(background::sample_rates(Arc::clone(&broker), running.clone()));
         tokio::spawn(background::watch_peers(Arc::clone(&broker), running.clone()));
         tokio::spawn(resource_watch::measure(Arc::clone(&broker), store.clone(), running.clone()));
         tokio::spawn(resource_watch::limit_histories(Arc::clone(&broker), store.clone(), running.clone()));

@@ -11,6 +11,7 @@ mod history;
 mod links;
 mod logins;
 mod messages;
+mod partial;
 mod preview;
 mod replay;
 mod settings;
@@ -60,6 +61,7 @@ pub use self::logins::{AUTH_CACHE_PARAMETER, OldPasswordInfo};
 pub use self::messages::{
     Browse, Browsed, BrowsedMessage, MessageState, Move, MoveTo, Moved, Removal, RouteInfo,
 };
+pub use self::partial::Partial;
 pub use self::preview::{
     Action, ChangedQueues, Command, Effects, Explanation, Loss, PolicyChange, Preview, Risk, SettingChange,
     SettingSource, SettingValue, SourcedValue, UnappliedPolicy, binding_command, exchange_command,
@@ -111,7 +113,7 @@ pub struct QueueInfo {
     pub total: Option<QueueCounters>,
     /// The part of `total` that earlier leaders counted.
     pub inherited: QueueCounters,
-    /// The recent increase of the counters in `total`, and the period that it covers in milliseconds.
+    /// The current rates of the counters in `total`, and their period in milliseconds.
     pub recent: (QueueCounters, u64),
     /// The single active consumer, identified by its home node's session ID and its subscription ID.
     pub active: Option<(u64, u64)>,

@@ -19,7 +19,7 @@ use warren_types::{
 };
 
 use super::Operator;
-use super::admin::{AdminError, AfterGet, ConnectionInfo, FetchedMessageInfo, PublishInfo, Usage};
+use super::admin::{AdminError, AfterGet, ConnectionInfo, FetchedMessageInfo, Partial, PublishInfo, Usage};
 use super::node_requests::{close, list};
 use super::trace::{TracedAction, is_traced, send_trace};
 use crate::client::caller::{Caller, locked};
@@ -42,13 +42,18 @@ impl Operator {
     /// Lists the connections of all nodes that respond, grouped by node and ordered by connection ID. If
     /// `detailed` is true, their channels and consumers are included.
     pub fn all_connections(&self, detailed: bool) -> BoxFuture<'_, Vec<ConnectionInfo>> {
+        Box::pin(async move { self.list_connections(detailed, &[]).await.value })
+    }
+
+    /// Like [`Self::all_connections`], but also names the nodes whose connections are missing.
+    pub fn connection_listing(&self, detailed: bool) -> BoxFuture<'_, Partial<Vec<ConnectionInfo>>> {
         Box::pin(async move { self.list_connections(detailed, &[]).await })
     }
 
     /// Lists the connections that have consumed from one of `queues`, with their channels and consumers.
     pub fn consuming_connections<'a>(&'a self, queues: &'a [QueueId]) -> BoxFuture<'a, Vec<ConnectionInfo>> {
         Box::pin(async move {
-            if queues.is_empty() { Vec::new() } else { self.list_connections(true, queues).await }
+            if queues.is_empty() { Vec::new() } else { self.list_connections(true, queues).await.value }
         })
     }
 
@@ -63,14 +68,8 @@ impl Operator {
     }
 
     /// Returns the client traffic counters, summed over all nodes that respond.
-    pub fn flow(&self) -> BoxFuture<'_, Flow> {
-        Box::pin(async move {
-            self.call_all(GetFlow {}).await.into_iter().fold(Flow::default(), |sum, (_, one)| Flow {
-                total: sum.total.saturating_add(one.total),
-                recent: sum.recent.saturating_add(one.recent),
-                recent_ms: sum.recent_ms.max(one.recent_ms),
-            })
-        })
+    pub fn flow(&self) -> BoxFuture<'_, Partial<Flow>> {
+        Box::pin(self.gather(GetFlow {}, |sum: &mut Flow, one: Flow| sum.add_node(&one)))
     }
 
     /// Closes the named connection, on any node, with reply code 320 and the given reason. Returns false if
@@ -207,9 +206,10 @@ impl Operator {
 }
 
 impl Operator {
-    async fn list_connections(&self, detailed: bool, queues: &[QueueId]) -> Vec<ConnectionInfo> {
-        let responses = self.call_all(ListConnections { detailed, queues: queues.to_vec() }).await;
-        responses.into_iter().flat_map(|(_, connections)| connections).collect()
+    async fn list_connections(&self, detailed: bool, queues: &[QueueId]) -> Partial<Vec<ConnectionInfo>> {
+        let request = ListConnections { detailed, queues: queues.to_vec() };
+        self.gather(request, |all: &mut Vec<ConnectionInfo>, listed: Vec<ConnectionInfo>| all.extend(listed))
+            .await
     }
 
     /// Closes the connections of a deleted virtual host or user. A node that does not respond keeps its connections,

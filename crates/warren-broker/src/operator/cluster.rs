@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use warren_api::calls::{NodeStatus, ReplicaLag};
+use warren_api::problems::is_majority_lost;
 use warren_catalogue::Duty;
 use warren_proto::catalogue::NodeState;
 use warren_raft::GroupStatus;
@@ -16,13 +17,13 @@ use crate::limits::troubles;
 /// Lists the cluster's nodes, as seen by this node.
 pub(super) fn nodes(broker: &Broker) -> Vec<NodeInfo> {
     let mut led: HashMap<NodeId, usize> = HashMap::new();
-    let shards = shards(broker);
+    let shards = current_shards(broker);
     for shard in &shards {
         if let (Some(_), Some(leader)) = (shard.shard, shard.leader) {
             *led.entry(leader).or_default() += 1;
         }
     }
-    let metadata = broker.leader_of(GroupId::METADATA);
+    let metadata = shards.iter().find(|group| group.shard.is_none()).and_then(|group| group.leader);
     let voters = metadata_voters(broker);
     let held = |node: NodeId| {
         shards.iter().filter(move |shard| shard.shard.is_some() && shard.members.contains(&node))
@@ -93,6 +94,19 @@ fn is_moving((node, duty): (NodeId, Duty), members: &[NodeId], is_settled: bool,
         Duty::Drained => is_member && active.iter().any(|other| !members.contains(other)),
         Duty::Leaving => is_member,
     }
+}
+
+/// Like [`shards`], but a group that has lost its majority has no leader, whichever node led it last.
+pub(super) fn current_shards(broker: &Broker) -> Vec<ShardInfo> {
+    let (mut shards, voters) = (shards(broker), Vec::from_iter(metadata_voters(broker)));
+    for group in &mut shards {
+        let voters = if group.shard.is_some() { &group.members } else { &voters };
+        let reachable = voters.iter().filter(|node| broker.is_reachable(**node)).count();
+        if is_majority_lost(reachable, voters.len()) {
+            group.leader = None;
+        }
+    }
+    shards
 }
 
 /// Lists the metadata group and all shards, with the Raft status of this node's replicas.

@@ -9,7 +9,7 @@ use warren_queue::MoveReason;
 use warren_types::QueueHost;
 
 use super::Operator;
-use super::admin::{ExchangeFlow, NodeMetrics, QuotaStatus, VhostFlow};
+use super::admin::{ExchangeFlow, NodeMetrics, Partial, QuotaStatus, VhostFlow};
 use super::node_requests::exchanges;
 
 impl Operator {
@@ -52,35 +52,26 @@ impl Operator {
         })
     }
 
-    /// The publish counts of each exchange across all nodes that respond, sorted by virtual host and name. Exchanges
-    /// without publishes are omitted.
-    pub fn exchange_flows(&self) -> BoxFuture<'_, Vec<ExchangeFlow>> {
-        Box::pin(async move {
-            let responses = self.call_all(GetExchangeFlows {}).await;
-            let mut sums: BTreeMap<(String, String), ExchangeFlow> = BTreeMap::new();
-            for flow in responses.into_iter().flat_map(|(_, flows)| flows) {
-                let sum = sums.entry((flow.vhost.clone(), flow.name.clone())).or_default();
-                *sum = ExchangeFlow {
-                    publish_in: sum.publish_in + flow.publish_in,
-                    publish_out: sum.publish_out + flow.publish_out,
-                    recent_in: sum.recent_in + flow.recent_in,
-                    recent_out: sum.recent_out + flow.recent_out,
-                    recent_ms: sum.recent_ms.max(flow.recent_ms),
-                    confirmed: sum.confirmed + flow.confirmed,
-                    returned: sum.returned + flow.returned,
-                    dropped: sum.dropped + flow.dropped,
-                    ..flow
-                };
+    /// The publish counts of each exchange across all nodes, by virtual host and name. Exchanges without publishes are
+    /// omitted.
+    pub fn exchange_flows(&self) -> BoxFuture<'_, Partial<BTreeMap<(String, String), ExchangeFlow>>> {
+        let add = |sums: &mut BTreeMap<(String, String), ExchangeFlow>, flows: Vec<ExchangeFlow>| {
+            for flow in flows {
+                let key = (flow.vhost.clone(), flow.name.clone());
+                sums.entry(key).and_modify(|sum| sum.add_node(&flow)).or_insert(flow);
             }
-            sums.into_values().collect()
-        })
+        };
+        Box::pin(self.gather(GetExchangeFlows {}, add))
     }
 
-    /// The traffic of each virtual host that has had clients, with one item for each node that responds.
-    pub fn vhost_flows(&self) -> BoxFuture<'_, Vec<VhostFlow>> {
-        Box::pin(async move {
-            self.call_all(GetVhostFlows {}).await.into_iter().flat_map(|(_, flows)| flows).collect()
-        })
+    /// The traffic of each virtual host that has had clients, across all nodes.
+    pub fn vhost_flows(&self) -> BoxFuture<'_, Partial<BTreeMap<String, VhostFlow>>> {
+        let add = |sums: &mut BTreeMap<String, VhostFlow>, flows: Vec<VhostFlow>| {
+            for flow in flows {
+                sums.entry(flow.vhost.clone()).and_modify(|sum| sum.include(&flow)).or_insert(flow);
+            }
+        };
+        Box::pin(self.gather(GetVhostFlows {}, add))
     }
 
     /// The virtual hosts that limit their publishers, sorted by name.

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use warren_api::problems::is_majority_lost;
 use warren_catalogue::is_hidden;
 use warren_catalogue::mqtt_sessions::{ABANDONED_AFTER_MS, OfflineSession};
 use warren_proto::catalogue::{BindingRecord, Destination};
@@ -126,7 +127,10 @@ impl CatalogueReader {
         let settings = if has_settings { catalogue.queue_settings(&spec) } else { QueueSettings::default() };
         let old_declarations = self.broker.declaration_uses.old_declarations(&catalogue, spec.id);
         drop(catalogue);
-        let online = members.iter().copied().filter(|node| self.broker.is_reachable(*node)).collect();
+        let online = Vec::from_iter(members.iter().copied().filter(|node| self.broker.is_reachable(*node)));
+        let is_lost =
+            matches!(spec.host, QueueHost::Shard(_)) && is_majority_lost(online.len(), members.len());
+        let leader = leader.filter(|_| !is_lost);
         QueueInfo {
             ready: counts.map(|counts| counts.ready),
             unacked: counts.map(|counts| counts.unacked),
@@ -186,6 +190,15 @@ impl CatalogueReader {
         let settings = catalogue.queue_settings(spec);
         let exchange = settings.dead_letter_exchange.as_deref()?;
         DeadLetterTarget::of(&spec.name, exchange, settings.dead_letter_routing_key.as_deref())
+    }
+
+    /// Whether the exchange or queue exists.
+    pub fn has_target(&self, vhost: &str, target: &DeadLetterTarget) -> bool {
+        let catalogue = self.broker.catalogue().read();
+        match target {
+            DeadLetterTarget::Exchange(name) => catalogue.exchange_identity(vhost, name).is_some(),
+            DeadLetterTarget::Queue(name) => catalogue.queue(vhost, name).is_some(),
+        }
     }
 
     /// Returns the persistent MQTT sessions that have been offline for so long that they seem abandoned, the longest first.

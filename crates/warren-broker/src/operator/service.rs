@@ -143,6 +143,16 @@ impl Operator {
         cluster::shards(&self.broker)
     }
 
+    /// Like [`Self::shards`], but a group that has lost its majority has no leader.
+    pub fn current_shards(&self) -> Vec<ShardInfo> {
+        cluster::current_shards(&self.broker)
+    }
+
+    /// Whether this node is in contact with a majority of the cluster.
+    pub fn has_majority(&self) -> bool {
+        self.broker.has_majority()
+    }
+
     /// The status of every node that responds, including this one.
     pub fn node_statuses(&self) -> BoxFuture<'_, std::collections::HashMap<NodeId, admin::NodeStatus>> {
         Box::pin(async move { self.call_all(GetNodeStatus {}).await.into_iter().collect() })

@@ -266,6 +266,10 @@ impl Api {
             None => self.agent.run(request.body(()).map_err(invalid)?),
         };
         let mut response = response.map_err(|error| self.failure(error))?;
+        if let Some(nodes) = response.headers().get(warren_api::UNRESPONSIVE_NODES_HEADER) {
+            let nodes = nodes.as_bytes().escape_ascii();
+            eprintln!("Warning: the clients of {nodes} are missing, because there was no response in time");
+        }
         let status = response.status().as_u16();
         let date = response.headers().get("date").and_then(|date| date.to_str().ok()).map(str::to_owned);
         let body = response.body_mut().with_config().limit(RESPONSE_MAX_BYTES).read_to_string();

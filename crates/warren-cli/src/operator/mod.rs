@@ -178,6 +178,11 @@ pub(crate) fn pluralize(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// Like [`pluralize`], for a count that the node may not know.
+pub(crate) fn pluralize_known(count: Option<u64>, noun: &str) -> String {
+    count.map_or_else(|| format!("unknown {noun}s"), |count| pluralize(count, noun))
+}
+
 /// Writes to stdout. A closed pipe (`warren queues | head`) is not an error. Any other failure, such as a full disk,
 /// exits the process.
 pub fn print_stdout(text: &str) {

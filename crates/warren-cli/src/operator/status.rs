@@ -8,7 +8,7 @@ use warren_api::{Node, Overview, Shard, StandbyStatus};
 use super::api::Failure;
 use super::nodes::nodes_table;
 use super::table::{Table, or_dash};
-use super::{Connection, pluralize};
+use super::{Connection, pluralize, pluralize_known};
 use crate::escape::escaped;
 
 #[derive(Deserialize)]
@@ -67,11 +67,11 @@ impl Status {
         sections.push(format!(
             "{}, {} ({} ready, {} unacked), {}, {}\n",
             pluralize(objects.queues, "queue"),
-            pluralize(messages.messages, "message"),
-            messages.messages_ready,
-            messages.messages_unacknowledged,
-            pluralize(objects.consumers, "consumer"),
-            pluralize(objects.connections, "connection"),
+            pluralize_known(messages.messages, "message"),
+            or_dash(messages.messages_ready),
+            or_dash(messages.messages_unacknowledged),
+            pluralize_known(objects.consumers, "consumer"),
+            pluralize_known(objects.connections, "connection"),
         ));
         sections.retain(|section| !section.is_empty());
         sections.join("\n")

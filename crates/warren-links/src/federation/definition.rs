@@ -1,15 +1,13 @@
 //! Validates and parses the parameters of upstreams and upstream sets.
 
 use serde_json::{Map, Value};
+use warren_broker::interfaces::links::ALL_UPSTREAMS_SET;
 pub(crate) use warren_broker::interfaces::links::{UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET};
 
 use crate::fields::{Field, FieldType, uri_texts, uris, validate_object};
 use crate::json::term;
 use crate::pump::AckMode;
 use crate::uri::{AmqpUri, Secret};
-
-/// The set of all upstreams, which always exists.
-const ALL_UPSTREAMS_SET: &str = "all";
 
 /// The default prefetch count and reconnect delay, as in RabbitMQ.
 const DEFAULT_PREFETCH: u16 = 1000;

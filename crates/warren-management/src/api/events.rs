@@ -12,7 +12,7 @@ use axum::body::{Body, Bytes};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::response::Response;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use serde_json::Value;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -36,6 +36,11 @@ use crate::{Management, dispatch};
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The minimum ratio of the poll interval to the duration of a poll, which limits the load from slow polls.
 const IDLE_FACTOR: u32 = 10;
+/// The limit of that pause. A poll that waits for an unresponsive node is slow without causing load.
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// The maximum silence of a stream. The UI reports a longer one as a lost connection.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
+const KEEP_ALIVE: &str = ":\n\n";
 /// Maximum duration of a stream. The UI reconnects when a stream ends.
 const LIFETIME: Duration = Duration::from_secs(120);
 /// Maximum number of resources per stream.
@@ -134,7 +139,13 @@ pub(crate) fn open(
     };
     let events = stream::unfold(stream, |mut stream| async move {
         let events = stream.next().await?;
-        Some((Ok::<_, Infallible>(events), stream))
+        Some((events, stream))
+    });
+    // The inner stream owns the poll, which therefore continues after a timeout.
+    let events = stream::unfold(events.boxed(), |mut events| async move {
+        let next = tokio::time::timeout(KEEP_ALIVE_INTERVAL, events.next()).await;
+        let bytes = next.unwrap_or_else(|_| Some(Bytes::from_static(KEEP_ALIVE.as_bytes())))?;
+        Some((Ok::<_, Infallible>(bytes), events))
     });
     let mut response = reply::text("text/event-stream", Body::from_stream(events));
     // Stop nginx from buffering the events.
@@ -171,9 +182,10 @@ impl Stream {
             watch.last = Some(new);
         }
         if events.is_empty() {
-            events.push_str(":\n\n");
+            events.push_str(KEEP_ALIVE);
         }
-        self.next_poll = started + POLL_INTERVAL.max(started.elapsed() * IDLE_FACTOR);
+        let took = started.elapsed();
+        self.next_poll = started + POLL_INTERVAL.max((took * IDLE_FACTOR).min(took + PAUSE_MAX));
         Some(events.into())
     }
 }

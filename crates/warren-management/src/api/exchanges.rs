@@ -1,7 +1,5 @@
 //! Exchanges.
 
-use std::collections::HashMap;
-
 use warren_api::Exchange;
 use warren_broker::admin::{Destination, ExchangeFlow, ExchangeInfo, Hashing};
 
@@ -16,18 +14,16 @@ impl ApiRequest<'_> {
     pub(crate) async fn exchanges(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
         let mut exchanges = self.admin.exchanges(vhost);
         exchanges.retain(|exchange| self.caller.can_see(&exchange.vhost));
-        let flows = self.admin.exchange_flows().await;
-        let flows: HashMap<(&str, &str), &ExchangeFlow> =
-            flows.iter().map(|flow| ((&*flow.vhost, &*flow.name), flow)).collect();
+        let flows = self.admin.exchange_flows().await.complete().unwrap_or_default();
         Ok(Reply::list(exchanges.iter().map(|exchange| {
-            describe_exchange(exchange, flows.get(&(&*exchange.vhost, &*exchange.name)).copied())
+            describe_exchange(exchange, flows.get(&(exchange.vhost.clone(), exchange.name.clone())))
         })))
     }
 
     pub(crate) async fn exchange_with_stats(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         let exchange = self.exchange(vhost, name)?;
-        let flows = self.admin.exchange_flows().await;
-        let flow = flows.iter().find(|flow| flow.vhost == vhost && flow.name == name);
+        let flows = self.admin.exchange_flows().await.complete().unwrap_or_default();
+        let flow = flows.get(&(vhost.to_owned(), name.to_owned()));
         Ok(Reply::document(&Exchange {
             incoming: Some(Vec::new()),
             outgoing: Some(Vec::new()),

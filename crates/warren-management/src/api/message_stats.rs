@@ -2,6 +2,7 @@
 
 use warren_api::MessageStats;
 use warren_broker::admin::{ChannelCounts, ChannelInfo, ExchangeFlow, VhostFlow};
+use warren_types::rates::PERIOD_MS;
 
 use super::rates::counter;
 
@@ -10,16 +11,9 @@ pub(super) fn for_channels(channels: &[ChannelInfo]) -> Option<MessageStats> {
     let sum = |of: fn(&ChannelInfo) -> ChannelCounts| {
         channels.iter().map(of).fold(ChannelCounts::default(), ChannelCounts::saturating_add)
     };
-    let (total, recent) = (sum(|channel| channel.total), sum(|channel| channel.recent));
-    let ms = channels.iter().map(|channel| channel.recent_ms).max().unwrap_or_default();
-    (total != ChannelCounts::default()).then(|| from_counts(total, recent, ms))
-}
-
-/// Adds one node's or one virtual host's traffic to `sum`.
-pub(super) fn add_flow(sum: &mut VhostFlow, flow: &VhostFlow) {
-    sum.total = sum.total.saturating_add(flow.total);
-    sum.recent = sum.recent.saturating_add(flow.recent);
-    sum.sockets = sum.sockets.saturating_add(flow.sockets);
+    let (total, recent) =
+        (sum(|channel| channel.total), sum(|channel| channel.recent.rescaled(channel.recent_ms)));
+    (total != ChannelCounts::default()).then(|| from_counts(total, recent, PERIOD_MS))
 }
 
 pub(super) fn for_vhost(flow: &VhostFlow) -> Option<MessageStats> {

@@ -18,7 +18,7 @@ use std::slice;
 
 use futures_util::future::join;
 use warren_api::{Consumer, Queue};
-use warren_broker::admin::{StreamActivity, is_internal_queue, is_stream};
+use warren_broker::admin::{Partial, StreamActivity, is_internal_queue, is_stream};
 
 pub(super) use self::browse::body_permit;
 use self::describe::describe_queue;
@@ -39,7 +39,7 @@ impl ApiRequest<'_> {
                 StreamActivity::default()
             }
         };
-        let (mut consumers, mut activity) =
+        let (Partial { value: mut consumers, unresponsive }, mut activity) =
             join(self.consumers_of(Some(vhost), Some(name)), stream_clients).await;
         activity.consumers.retain(|consumer| consumer.stream == name);
         add_stream_consumers(self.admin, slice::from_mut(&mut queue), &activity);
@@ -58,6 +58,7 @@ impl ApiRequest<'_> {
             incoming: Some(Vec::new()),
             deliveries: Some(Vec::new()),
             consumer_details: Some(consumers),
+            unresponsive_nodes: (!unresponsive.is_empty()).then_some(unresponsive),
             ..describe_queue(&queue, &self.node_names())
         }))
     }

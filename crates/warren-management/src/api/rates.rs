@@ -1,11 +1,12 @@
 //! Counters in RabbitMQ's format: `X` is the total, and `X_details` has the recent rate per second.
 
 use warren_api::{ChurnRates, MessageStats, Rate};
-use warren_broker::admin::{Counts, Flow, QueueCounters, QueueInfo, Traffic};
+use warren_broker::admin::{Flow, QueueCounters, QueueInfo, Traffic};
+use warren_types::rates::PERIOD_MS;
 
 use crate::stats::{Totals, per_second};
 
-/// The message counters of one or more queues: the totals, and their increase in the last `recent_ms`.
+/// The message counters of one or more queues: the totals, and their rates per `recent_ms`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct MessageCounters {
     total: QueueCounters,
@@ -19,12 +20,8 @@ impl MessageCounters {
         Self { total: queue.total.unwrap_or_default(), recent, recent_ms }
     }
 
-    pub(super) fn from_counts(counts: &Counts) -> Self {
-        Self { total: counts.total, recent: counts.recent, recent_ms: counts.recent_ms }
-    }
-
     pub(super) fn from_totals(totals: &Totals) -> Self {
-        Self { total: totals.total, recent: totals.recent, recent_ms: totals.recent_ms }
+        Self { total: totals.total, recent: totals.recent, recent_ms: PERIOD_MS }
     }
 
     pub(super) fn is_zero(&self) -> bool {
@@ -49,23 +46,14 @@ impl MessageCounters {
         (stats.ack, stats.ack_details) = read(|tally| tally.ack);
         stats
     }
-
-    /// Returns the rates of change of the ready and unacknowledged counts. They are derived from the
-    /// counters, so they ignore expired, purged and requeued messages.
-    pub(super) fn growth(&self) -> (f64, f64) {
-        let QueueCounters { publish, deliver, deliver_no_ack, get, get_no_ack, redeliver, ack, .. } =
-            self.recent;
-        let rate = |count: u64| per_second(count, self.recent_ms);
-        let left = rate(deliver) + rate(deliver_no_ack) + rate(get) + rate(get_no_ack);
-        let ready = rate(publish) + rate(redeliver) - left;
-        (ready, rate(deliver) + rate(get) - rate(redeliver) - rate(ack))
-    }
 }
 
 /// Adds the publisher-side counters. Their `publish` count replaces the queues' count, which includes a
-/// message once per queue.
-pub(super) fn add_publisher_counters(stats: &mut MessageStats, flow: &Flow) {
-    let read = |of: fn(&Traffic) -> u64| counter(of(&flow.total), of(&flow.recent), flow.recent_ms);
+/// message once per queue. Without `flow`, they are unknown.
+pub(super) fn add_publisher_counters(stats: &mut MessageStats, flow: Option<&Flow>) {
+    let read = |of: fn(&Traffic) -> u64| {
+        flow.map_or((None, None), |flow| counter(of(&flow.total), of(&flow.recent), flow.recent_ms))
+    };
     (stats.publish, stats.publish_details) = read(|traffic| traffic.publish);
     (stats.confirm, stats.confirm_details) = read(|traffic| traffic.confirm);
     (stats.return_unroutable, stats.return_unroutable_details) = read(|traffic| traffic.return_unroutable);
@@ -95,19 +83,4 @@ pub(super) fn counter(total: u64, recent: u64, recent_ms: u64) -> (Option<u64>, 
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rates_are_per_second() {
-        let recent = QueueCounters { publish: 50, deliver: 20, ack: 10, ..QueueCounters::default() };
-        let counters =
-            MessageCounters { total: QueueCounters { publish: 100, ..recent }, recent, recent_ms: 5_000 };
-        let stats = counters.message_stats();
-        assert_eq!((stats.publish, stats.publish_details.unwrap().rate), (Some(100), 10.0));
-        assert_eq!((stats.deliver_get, stats.deliver_get_details.unwrap().rate), (Some(20), 4.0));
-        assert_eq!(counters.growth(), (6.0, 2.0));
-        assert!(MessageCounters::default().is_zero());
-        assert_eq!(per_second(5, 0), 0.0);
-    }
-}
+mod tests;

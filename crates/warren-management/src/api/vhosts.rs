@@ -7,7 +7,6 @@ use warren_api::{Rate, Vhost};
 use warren_broker::admin::{VhostFlow, VhostMetadata};
 
 use super::access::users::tags;
-use super::rates::MessageCounters;
 use super::{ApiRequest, check_name, created, message_stats};
 use crate::error::ApiError;
 use crate::request::body::Object;
@@ -57,13 +56,11 @@ impl ApiRequest<'_> {
     async fn describe_vhosts(&self, names: &[String]) -> Result<Vec<Vhost>, ApiError> {
         let (snapshot, node_flows) = tokio::join!(self.snapshot(), self.admin.vhost_flows());
         let (snapshot, state) = (snapshot?, self.cluster_state());
-        let mut flows: BTreeMap<&str, VhostFlow> = BTreeMap::new();
-        for flow in &node_flows {
-            message_stats::add_flow(flows.entry(&flow.vhost).or_default(), flow);
-        }
+        let mut flows = node_flows.complete();
         let described = names.iter().map(String::as_str).map(|name| {
-            let totals = snapshot.totals.get(name).copied().unwrap_or_default();
-            self.describe_vhost(name, &state, &totals, &flows.remove(name).unwrap_or_default())
+            let totals = snapshot.totals.get(name).copied().unwrap_or_default().known();
+            let flow = flows.as_mut().map(|flows| flows.remove(name).unwrap_or_default());
+            self.describe_vhost(name, &state, totals.as_ref(), flow.as_ref())
         });
         Ok(described.collect())
     }
@@ -72,11 +69,10 @@ impl ApiRequest<'_> {
         &self,
         name: &str,
         cluster_state: &BTreeMap<String, String>,
-        totals: &Totals,
-        flow: &VhostFlow,
+        totals: Option<&Totals>,
+        flow: Option<&VhostFlow>,
     ) -> Vhost {
-        let (ready, unacked, sockets) = (totals.ready, totals.unacked, flow.sockets);
-        let (ready_rate, unacked_rate) = MessageCounters::from_totals(totals).growth();
+        let sockets = flow.map(|flow| flow.sockets);
         let metadata = self.admin.vhost_metadata(name).unwrap_or_default();
         let default_queue_type = match metadata.default_queue_type.as_str() {
             "" => "classic",
@@ -94,17 +90,19 @@ impl ApiRequest<'_> {
             tracing: metadata.traced,
             protected_from_deletion: metadata.protected,
             cluster_state: cluster_state.clone(),
-            messages: totals.messages(),
-            messages_ready: ready,
-            messages_unacknowledged: unacked,
-            messages_details: Rate::new(ready_rate + unacked_rate),
-            messages_ready_details: Rate::new(ready_rate),
-            messages_unacknowledged_details: Rate::new(unacked_rate),
-            recv_oct: sockets.received,
-            recv_oct_details: Rate::new(per_second(sockets.recent_received, sockets.recent_ms)),
-            send_oct: sockets.sent,
-            send_oct_details: Rate::new(per_second(sockets.recent_sent, sockets.recent_ms)),
-            message_stats: message_stats::for_vhost(flow),
+            messages: totals.map(Totals::messages),
+            messages_ready: totals.map(|totals| totals.ready),
+            messages_unacknowledged: totals.map(|totals| totals.unacked),
+            messages_details: totals.map(|totals| Rate::new(totals.growth.messages())),
+            messages_ready_details: totals.map(|totals| Rate::new(totals.growth.ready)),
+            messages_unacknowledged_details: totals.map(|totals| Rate::new(totals.growth.unacked)),
+            recv_oct: sockets.map(|sockets| sockets.received),
+            recv_oct_details: sockets
+                .map(|sockets| Rate::new(per_second(sockets.recent_received, sockets.recent_ms))),
+            send_oct: sockets.map(|sockets| sockets.sent),
+            send_oct_details: sockets
+                .map(|sockets| Rate::new(per_second(sockets.recent_sent, sockets.recent_ms))),
+            message_stats: flow.and_then(message_stats::for_vhost),
         }
     }
 }

@@ -167,6 +167,7 @@ impl ListQuery {
             page: position.page as u64,
             page_count: position.filtered.div_ceil(self.page_size) as u64,
             page_size: self.page_size as u64,
+            unresponsive_nodes: None,
         };
         serde_json::to_value(Page { items, ..page }).unwrap_or_default()
     }

@@ -4,6 +4,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 use serde_json::Value;
+use warren_api::UNRESPONSIVE_NODES_HEADER;
 
 use super::list::ListQuery;
 use super::outbox::BodyWriter;
@@ -30,6 +31,15 @@ pub(crate) async fn response(
         }
         Reply::List(items) if can_run_inline(&items, &list) => writer.json(&list.apply(items)?),
         Reply::List(items) => list.offload(|list| Ok(writer.json(&list.apply(items)?))).await?,
+        Reply::PartialList(items, nodes) => {
+            let names =
+                HeaderValue::from_str(&nodes.join(", ")).unwrap_or(HeaderValue::from_static("unknown"));
+            let body =
+                list.offload(move |list| Ok(writer.json(&name_missing(list.apply(items)?, nodes)))).await?;
+            let mut response = reply::text("application/json", body);
+            response.headers_mut().insert(UNRESPONSIVE_NODES_HEADER, names);
+            return Ok(response);
+        }
         Reply::DeferredList(items) => {
             list.offload(|list| Ok(writer.json(&list.apply(items.build())?))).await?
         }
@@ -65,10 +75,21 @@ pub(crate) async fn document(reply: Reply, list: ListQuery) -> Result<Value, Api
         Reply::DeferredDocument(document) => offload(move || list.select_columns(document.build())).await,
         Reply::List(items) if can_run_inline(&items, &list) => list.apply(items),
         Reply::List(items) => list.offload(|list| list.apply(items)).await,
+        Reply::PartialList(items, nodes) => {
+            list.offload(move |list| Ok(name_missing(list.apply(items)?, nodes))).await
+        }
         Reply::DeferredList(items) => list.offload(|list| list.apply(items.build())).await,
         Reply::Listing(listing) => list.offload(move |list| list.document(listing.as_ref())).await,
         Reply::Created | Reply::CreatedAt(_) | Reply::NoContent => Err(ApiError::ObjectNotFound),
     }
+}
+
+/// Adds the nodes to a page. A plain list has no place for them.
+fn name_missing(mut listed: Value, nodes: Vec<String>) -> Value {
+    if let Value::Object(page) = &mut listed {
+        page.insert("unresponsive_nodes".to_owned(), nodes.into());
+    }
+    listed
 }
 
 fn can_run_inline(items: &[Value], list: &ListQuery) -> bool {

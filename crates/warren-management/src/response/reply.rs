@@ -21,6 +21,8 @@ pub(crate) enum Reply {
     DeferredDocument(Deferred<Value>),
     /// 200 with a list, to which pagination, sorting and `columns` apply.
     List(Vec<Value>),
+    /// A list that lacks the items of these nodes, because they did not respond.
+    PartialList(Vec<Value>, Vec<String>),
     /// A list that may be large, and is therefore built on a blocking thread.
     DeferredList(Deferred<Vec<Value>>),
     /// A list whose items are built one at a time as they are written.
@@ -42,6 +44,18 @@ impl Reply {
 
     pub(crate) fn list(items: impl IntoIterator<Item = impl Serialize>) -> Self {
         Self::List(to_values(items))
+    }
+
+    /// Like [`Self::list`], for items that were collected from all nodes except `unresponsive`.
+    pub(crate) fn partial_list(
+        items: impl IntoIterator<Item = impl Serialize>,
+        unresponsive: Vec<String>,
+    ) -> Self {
+        if unresponsive.is_empty() {
+            Self::list(items)
+        } else {
+            Self::PartialList(to_values(items), unresponsive)
+        }
     }
 
     pub(crate) fn check(check: &HealthCheck) -> Self {

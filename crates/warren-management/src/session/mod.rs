@@ -28,6 +28,7 @@ use crate::response::reply;
 use crate::server::peer::Peer;
 
 const COOKIE: &str = "warren_session";
+const LOGOUT_RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 /// The header that the UI sends for CSRF protection. Another origin can send a custom header only after a
 /// preflight request, which the server rejects.
 const UI_HEADER: &str = "x-warren-pages";
@@ -187,12 +188,20 @@ impl Sessions {
                 (caller, cookie)
             }
             (SessionAction::LogOut, Some(token)) => {
-                self.store.remove(admin, &parameter_name(token)).await?;
+                self.store.remove(admin, &parameter_name(token)).await;
                 return with_cookie(no_session(), &cookie("", 0), headers);
             }
             (SessionAction::Renew | SessionAction::LogOut, None) => return Ok(no_session()),
         };
         with_cookie(describe(&caller), &cookie, headers)
+    }
+
+    /// Passes on the logouts that happened without a majority, once there is one. Runs until the future is dropped.
+    pub(crate) async fn replicate_logouts(&self, admin: &Operator) {
+        loop {
+            tokio::time::sleep(LOGOUT_RETRY_INTERVAL).await;
+            self.store.replicate_logouts(admin).await;
+        }
     }
 
     /// Logs a user in and stores a new session. Returns the user and the cookie for [`with_cookie`].

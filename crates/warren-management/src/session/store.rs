@@ -1,9 +1,9 @@
 //! Stores sessions in the catalogue, so that every node knows them and a logout ends them everywhere. A node
-//! without a majority keeps new sessions in memory, so that an operator can still log in to diagnose it.
+//! without a majority keeps new sessions and logouts in memory, so that an operator can still diagnose it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use warren_broker::admin::{Operator, ParameterRecord};
@@ -19,6 +19,8 @@ pub(super) const LIFETIME_S: u64 = 12 * 3_600;
 const SESSIONS_PER_USER_MAX: usize = 100;
 /// How long a logout is remembered, in seconds. It exceeds the timeouts of a renewal that is in flight.
 const LOGOUT_MARKER_LIFETIME_S: u64 = 600;
+/// How long a logout waits for the cluster. This node may not know yet that the majority is lost.
+const LOGOUT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Session {
@@ -39,10 +41,14 @@ pub(super) enum Proof {
     Sealed(String),
 }
 
-/// The sessions that are stored only on this node, keyed by the parameter name that they would have in the
-/// catalogue.
+/// The differences between this node's sessions and the catalogue's, keyed by parameter name.
 #[derive(Debug, Default)]
-pub(super) struct Store(Mutex<BTreeMap<String, Session>>);
+pub(super) struct Store {
+    /// The sessions that are stored only on this node.
+    local: Mutex<BTreeMap<String, Session>>,
+    /// The sessions that have logged out on this node, but are still in the catalogue.
+    ended: Mutex<BTreeSet<String>>,
+}
 
 impl Session {
     fn to_value(&self) -> Value {
@@ -78,6 +84,9 @@ impl Session {
 
 impl Store {
     pub(super) fn find(&self, admin: &Operator, name: &str) -> Option<Session> {
+        if self.ended().contains(name) {
+            return None;
+        }
         let local = self.local().get(name).cloned();
         let replicated = || Session::parse(&admin.global_parameter(name)?);
         local
@@ -100,10 +109,38 @@ impl Store {
         local.insert(name.to_owned(), session);
     }
 
-    pub(super) async fn remove(&self, admin: &Operator, name: &str) -> Result<(), ApiError> {
+    /// Ends a session on this node at once, and on the others as soon as the cluster has a majority.
+    pub(super) async fn remove(&self, admin: &Operator, name: &str) {
         // A session that was renewed during a partition is stored both locally and in the catalogue.
         self.local().remove(name);
-        if let Some(session) = self.find(admin, name) {
+        if self.find(admin, name).is_some() {
+            self.ended().insert(name.to_owned());
+            self.replicate_logout(admin, name).await;
+        }
+    }
+
+    /// Retries the logouts that the catalogue lacks.
+    pub(super) async fn replicate_logouts(&self, admin: &Operator) {
+        let names = self.ended().clone();
+        for name in names {
+            self.replicate_logout(admin, &name).await;
+        }
+    }
+
+    async fn replicate_logout(&self, admin: &Operator, name: &str) {
+        if !admin.has_majority() {
+            return;
+        }
+        // Both changes are idempotent, so an attempt whose outcome is unknown can be repeated.
+        if let Ok(Ok(())) =
+            tokio::time::timeout(LOGOUT_TIMEOUT, Self::remove_from_catalogue(admin, name)).await
+        {
+            self.ended().remove(name);
+        }
+    }
+
+    async fn remove_from_catalogue(admin: &Operator, name: &str) -> Result<(), ApiError> {
+        if let Some(session) = admin.global_parameter(name).as_deref().and_then(Session::parse) {
             // The marker has the form of a session, so that it is evicted like one. No cookie maps to its name.
             let expires_s = now_s() + LOGOUT_MARKER_LIFETIME_S;
             let marker = Session { proof: Proof::Sealed(String::new()), expires_s, ..session };
@@ -123,12 +160,16 @@ impl Store {
         if admin.global_parameter(&logout_marker(name)).is_none() {
             return Ok(());
         }
-        self.remove(admin, name).await?;
+        self.remove(admin, name).await;
         Err(ApiError::NoCredentials)
     }
 
     fn local(&self) -> MutexGuard<'_, BTreeMap<String, Session>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.local.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn ended(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.ended.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -138,6 +179,9 @@ fn logout_marker(name: &str) -> String {
 }
 
 pub(super) async fn evict_from_catalogue(admin: &Operator, user: &str) {
+    if !admin.has_majority() {
+        return;
+    }
     let sessions = admin.parameters().into_iter().filter_map(|record| {
         let is_session = record.vhost.is_none() && record.name.starts_with(PARAMETER_PREFIX);
         let session = is_session.then(|| Session::parse(&record.value))??;

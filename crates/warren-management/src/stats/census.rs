@@ -10,6 +10,7 @@ use warren_types::parking::Parked;
 use warren_types::{QueueHost, QueueId};
 
 use super::directory::Directory;
+use super::growth::{Growth, per_second};
 use super::id_map::IdMap;
 
 /// Maximum age of the counts that the UI shows.
@@ -56,6 +57,8 @@ pub(crate) struct QueueStats {
     pub(crate) publish: f32,
     pub(crate) deliver: f32,
     pub(crate) ack: f32,
+    /// The change in queue length per second.
+    pub(crate) growth: f32,
     /// Whether workers fetch messages with `basic.get`.
     pub(crate) is_polled: bool,
     /// Whether the consumers could accept more messages most of the time.
@@ -98,6 +101,7 @@ impl QueueStats {
             deliver: rate(deliver + deliver_no_ack + get + get_no_ack),
             // A message that is delivered with automatic acknowledgement leaves the queue at once.
             ack: rate(ack + deliver_no_ack + get_no_ack),
+            growth: Growth::of(counts).messages() as f32,
             is_polled: counts.detail.is_polled,
             has_idle_consumers: counts.detail.capacity > 500,
             was_consumed,
@@ -113,14 +117,10 @@ impl QueueStats {
         self.ready.saturating_add(self.unacked).saturating_add(self.retrying)
     }
 
-    /// Returns the change in queue length per second. A delay queue's messages leave as fast as they arrived.
-    pub(crate) fn growth(&self) -> f32 {
-        if self.is_delay_queue { 0.0 } else { self.publish - self.ack }
-    }
-
-    /// Returns whether more messages arrive than leave. The threshold ignores small fluctuations.
+    /// Returns whether more messages arrive than leave. The threshold ignores small fluctuations. A delay queue is meant to
+    /// fill until its first messages expire.
     pub(super) fn is_filling(&self) -> bool {
-        self.growth() > 0.1 * self.publish
+        !self.is_delay_queue && self.growth > 0.1 * self.publish
     }
 
     /// Returns whether consumers are falling behind.
@@ -137,13 +137,14 @@ pub(crate) struct Totals {
     pub(crate) ready: u64,
     pub(crate) unacked: u64,
     pub(crate) retrying: u64,
-    /// The change in the number of messages per second.
-    pub(crate) growth: f64,
+    pub(crate) growth: Growth,
+    /// Whether a queue's host did not respond. All sums except `queues` are then too low, and must not be shown.
+    is_incomplete: bool,
     pub(crate) total: QueueCounters,
     /// The part of `total` that earlier leaders counted.
     pub(crate) inherited: QueueCounters,
+    /// The rates of `total`, per [`PERIOD_MS`](warren_types::rates::PERIOD_MS).
     pub(crate) recent: QueueCounters,
-    pub(crate) recent_ms: u64,
 }
 
 impl Totals {
@@ -151,16 +152,20 @@ impl Totals {
         self.ready + self.unacked + self.retrying
     }
 
-    fn add(&mut self, counts: &Counts, stats: &QueueStats) {
-        self.growth += f64::from(stats.growth());
+    /// Returns the totals, unless some queues are missing from them.
+    pub(crate) fn known(self) -> Option<Self> {
+        (!self.is_incomplete).then_some(self)
+    }
+
+    pub(crate) fn add(&mut self, counts: &Counts) {
+        self.growth = self.growth.plus(Growth::of(counts));
         self.consumers += u64::from(counts.consumers);
         self.ready += counts.ready;
         self.unacked += counts.unacked;
-        self.retrying += stats.retrying;
+        self.retrying += counts.detail.retrying;
         self.total = self.total.saturating_add(counts.total);
         self.inherited = self.inherited.saturating_add(counts.inherited);
-        self.recent = self.recent.saturating_add(counts.recent);
-        self.recent_ms = self.recent_ms.max(counts.recent_ms);
+        self.recent = self.recent.saturating_add(counts.recent.rescaled(counts.recent_ms));
     }
 
     pub(crate) fn saturating_add(mut self, other: &Self) -> Self {
@@ -169,11 +174,11 @@ impl Totals {
         self.ready += other.ready;
         self.unacked += other.unacked;
         self.retrying += other.retrying;
-        self.growth += other.growth;
+        self.growth = self.growth.plus(other.growth);
+        self.is_incomplete |= other.is_incomplete;
         self.total = self.total.saturating_add(other.total);
         self.inherited = self.inherited.saturating_add(other.inherited);
         self.recent = self.recent.saturating_add(other.recent);
-        self.recent_ms = self.recent_ms.max(other.recent_ms);
         self
     }
 }
@@ -196,18 +201,20 @@ impl Snapshot {
             (IdMap::default(), BTreeMap::new(), Vec::new());
         let mut backlogs = BTreeMap::new();
         for (vhost, queues) in directory.vhosts() {
-            let mut sum = Totals { queues, ..Totals::default() };
-            let mut backlog = Totals::default();
+            let is_incomplete = !unresponsive.is_empty()
+                && directory.hosts_of(vhost).any(|host| unresponsive.contains(&host));
+            let mut sum = Totals { queues, is_incomplete, ..Totals::default() };
+            let mut backlog = Totals { is_incomplete, ..Totals::default() };
             for entry in directory.candidates(vhost, &ids) {
                 let idle = QueueStats::idle(entry.class.host, &unresponsive);
                 let mut stats = idle;
                 if let Some(counts) = counted.get(&entry.id) {
                     stats = QueueStats::of(counts);
                     if !is_internal_queue(entry.name) {
-                        sum.add(counts, &stats);
+                        sum.add(counts);
                     }
                     if entry.has_backlog() {
-                        backlog.add(counts, &stats);
+                        backlog.add(counts);
                     }
                     if counts.recent != QueueCounters::default() && active_queues.len() < ACTIVE_QUEUES_MAX {
                         active_queues.push(**counts);
@@ -253,9 +260,4 @@ impl Snapshot {
     pub(crate) fn stats(&self, queue: QueueId, host: QueueHost) -> QueueStats {
         self.queue_stats.get(&queue).copied().unwrap_or_else(|| QueueStats::idle(host, &self.unresponsive))
     }
-}
-
-pub(crate) fn per_second(count: u64, ms: u64) -> f64 {
-    // Both numbers are small enough for a float to hold them exactly.
-    if ms == 0 { 0.0 } else { count as f64 * 1000.0 / ms as f64 }
 }

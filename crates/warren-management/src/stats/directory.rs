@@ -57,7 +57,8 @@ pub(super) struct SettingsSummary {
     revision: u64,
     /// The queues that have a policy conflict, ordered by name.
     pub(super) conflicts: Vec<QueueId>,
-    pub(super) dead_letter_targets: BTreeSet<DeadLetterTarget>,
+    /// The destinations of dead letters, each with the queues that send to it.
+    pub(super) dead_letter_targets: BTreeMap<DeadLetterTarget, Vec<QueueId>>,
 }
 
 struct Row {
@@ -129,6 +130,11 @@ impl Directory {
         hosts.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
+    /// Like [`Self::hosts`] for one virtual host, at a cost that does not depend on the number of virtual hosts.
+    pub(super) fn hosts_of(&self, vhost: &str) -> impl Iterator<Item = QueueHost> + use<'_> {
+        self.vhosts.get(vhost).into_iter().flat_map(|queues| queues.count_by_host.keys().copied())
+    }
+
     /// Returns the number of queues on `hosts`.
     pub(crate) fn count_on(&self, hosts: &[QueueHost]) -> usize {
         let counts = self.vhosts.values().flat_map(|queues| &queues.count_by_host);
@@ -197,10 +203,14 @@ impl Directory {
             cached.take_if(|summary| summary.revision < revision);
             let ids = || chunk.rows.iter().map(|row| row.id);
             Arc::clone(cached.get_or_insert_with(|| {
+                let mut dead_letter_targets: BTreeMap<_, Vec<QueueId>> = BTreeMap::new();
+                for (target, id) in ids().filter_map(|id| Some((reader.dead_letter_target(id)?, id))) {
+                    dead_letter_targets.entry(target).or_default().push(id);
+                }
                 Arc::new(SettingsSummary {
                     revision,
                     conflicts: ids().filter(|id| reader.policy_conflict(*id).is_some()).collect(),
-                    dead_letter_targets: ids().filter_map(|id| reader.dead_letter_target(id)).collect(),
+                    dead_letter_targets,
                 })
             }))
         };

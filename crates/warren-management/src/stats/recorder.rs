@@ -7,6 +7,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use warren_broker::admin::{Counts, Operator, QueueCounters, Traffic};
 use warren_types::QueueId;
+use warren_types::rates::PERIOD_MS;
 
 use super::samples::{ClusterSample, QueueSample, now_ms};
 use super::{SNAPSHOT_MAX_AGE, Stats};
@@ -33,7 +34,7 @@ impl<const N: usize> MonotonicCounters<N> {
         Self { seen, sums: seen, at_ms }
     }
 
-    /// Adds the latest counter values, and returns the monotonic sums. `recent` is the increase over the last
+    /// Adds the latest counter values, and returns the monotonic sums. `recent` is the rate per
     /// `recent_ms`, and is used to estimate the increase of a counter that was reset.
     fn add(&mut self, seen: [u64; N], recent: [u64; N], recent_ms: u64, at_ms: u64) -> [u64; N] {
         let passed_ms = at_ms.saturating_sub(self.at_ms).min(recent_ms);
@@ -64,6 +65,8 @@ pub(super) async fn run(management: &Management, stop: &CancellationToken) {
         }
         let stats = management.stats();
         let Some(admin) = management.admin().filter(|admin| admin.ready().is_ok()) else {
+            stats.history.interrupt_cluster();
+            stats.history.interrupt_queues(None);
             pause = WATCHED_INTERVAL;
             continue;
         };
@@ -92,17 +95,20 @@ impl Recorder {
         let at_ms = now_ms();
         let all = snapshot.totals.values().fold(super::Totals::default(), |sum, one| sum.saturating_add(one));
 
-        // A shard may miss a sample while it moves. Its inherited counters would then appear as new traffic.
-        let seen = cluster_counters(&all.total.since(all.inherited), &flow.total);
-        let recent = cluster_counters(&all.recent, &flow.recent);
-        let recent_ms = all.recent_ms.max(flow.recent_ms);
-        let monotonic = self.cluster.get_or_insert_with(|| MonotonicCounters::new(seen, at_ms));
-        let counters = monotonic.add(seen, recent, recent_ms, at_ms);
-        let mut values: ClusterSample = [0; 13];
-        fill_sample(&mut values, &[all.ready, all.unacked], &counters);
-        stats.history.add_cluster(at_ms, values);
-        let backlog = snapshot.backlog(|_| true);
-        stats.history.add_backlog(at_ms, [backlog.ready, backlog.unacked]);
+        if let (Some(all), Some(flow)) = (all.known(), flow.complete()) {
+            // The counters that a new leader has inherited are no new traffic.
+            let seen = cluster_counters(&all.total.since(all.inherited), &flow.total);
+            let recent = cluster_counters(&all.recent, &flow.recent);
+            let monotonic = self.cluster.get_or_insert_with(|| MonotonicCounters::new(seen, at_ms));
+            let counters = monotonic.add(seen, recent, PERIOD_MS, at_ms);
+            let mut values: ClusterSample = [0; 13];
+            fill_sample(&mut values, &[all.ready, all.unacked], &counters);
+            stats.history.add_cluster(at_ms, values);
+            let backlog = snapshot.backlog(|_| true);
+            stats.history.add_backlog(at_ms, [backlog.ready, backlog.unacked]);
+        } else {
+            stats.history.interrupt_cluster();
+        }
 
         let names: BTreeMap<_, _> = admin.nodes().into_iter().map(|node| (node.id, node.name)).collect();
         for (node, process_stats) in process_stats {
@@ -121,7 +127,10 @@ impl Recorder {
         let reader = admin.reader();
         for queue in tracked {
             let current = reader.spec_by_id(queue).map(|spec| snapshot.stats(queue, spec.host));
-            let Some(current) = current.filter(|current| current.is_known) else { continue };
+            let Some(current) = current.filter(|current| current.is_known) else {
+                stats.history.interrupt_queues(Some(queue));
+                continue;
+            };
             // Without traffic, the counters are unchanged.
             let counters = match (active_queues.get(&queue), self.queues.get_mut(&queue)) {
                 (Some(counts), Some(monotonic)) => monotonic.add(

@@ -176,6 +176,19 @@ impl SampleStore {
         lock(&self.last_request).is_some_and(|last_request| last_request.elapsed() < WATCH_TIMEOUT)
     }
 
+    /// Leaves a gap in the history of the cluster.
+    pub(super) fn interrupt_cluster(&self) {
+        lock(&self.cluster).interrupt();
+        lock(&self.backlog).interrupt();
+    }
+
+    /// Leaves a gap in the history of one queue, or of all.
+    pub(super) fn interrupt_queues(&self, queue: Option<QueueId>) {
+        let mut queues = lock(&self.queues);
+        let selected = queues.iter_mut().filter(|(id, _)| queue.is_none_or(|queue| queue == **id));
+        selected.for_each(|(_, known)| known.series.interrupt());
+    }
+
     pub(super) fn add_cluster(&self, at_ms: u64, values: ClusterSample) {
         lock(&self.cluster).push(Sample { at_ms, values });
     }

@@ -3,6 +3,9 @@
 
 use std::collections::VecDeque;
 
+/// Maximum number of gaps that a series remembers.
+const GAPS_MAX: usize = 64;
+
 /// The sampling interval and the capacity of one level.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Resolution {
@@ -14,6 +17,10 @@ pub(super) struct Resolution {
 #[derive(Debug)]
 pub(super) struct Series<const N: usize> {
     levels: Vec<(Resolution, VecDeque<Sample<N>>)>,
+    /// The times of the samples before and after each period in which the values were unknown, oldest first.
+    gaps: VecDeque<(u64, u64)>,
+    /// Whether the values have been unknown since the newest sample.
+    is_interrupted: bool,
 }
 
 /// The values at one point in time.
@@ -26,10 +33,24 @@ pub(super) struct Sample<const N: usize> {
 impl<const N: usize> Series<N> {
     /// Creates an empty series. `resolutions` must be ordered from fine to coarse.
     pub(super) fn new(resolutions: &[Resolution]) -> Self {
-        Self { levels: resolutions.iter().map(|resolution| (*resolution, VecDeque::new())).collect() }
+        let levels = resolutions.iter().map(|resolution| (*resolution, VecDeque::new())).collect();
+        Self { levels, gaps: VecDeque::new(), is_interrupted: false }
+    }
+
+    /// Records that the values are unknown until the next sample.
+    pub(super) fn interrupt(&mut self) {
+        self.is_interrupted = true;
     }
 
     pub(super) fn push(&mut self, sample: Sample<N>) {
+        if std::mem::take(&mut self.is_interrupted)
+            && let Some(newest) = self.levels.first().and_then(|(_, samples)| samples.back())
+        {
+            if self.gaps.len() >= GAPS_MAX {
+                self.gaps.pop_front();
+            }
+            self.gaps.push_back((newest.at_ms, sample.at_ms));
+        }
         for (resolution, samples) in &mut self.levels {
             // A sample may be 10% early, because the recorder's timer is not exact.
             let due = |last: &Sample<N>| last.at_ms + resolution.interval_ms * 9 / 10 <= sample.at_ms;
@@ -43,7 +64,7 @@ impl<const N: usize> Series<N> {
     }
 
     /// Returns the newest sample followed by one for every `step_ms` before it, going back `age_ms`. Values
-    /// are interpolated linearly. Times before the oldest sample are omitted.
+    /// are interpolated linearly. Times before the oldest sample or in a gap are omitted.
     pub(super) fn resample(&self, age_ms: u64, step_ms: u64) -> Vec<Sample<N>> {
         let first = |samples: &VecDeque<Sample<N>>| samples.front().map(|first| first.at_ms);
         let oldest = self.levels.iter().filter_map(|(_, samples)| first(samples)).min();
@@ -58,6 +79,9 @@ impl<const N: usize> Series<N> {
         let mut at_ms = newest.at_ms;
         while let Some(earlier) = at_ms.checked_sub(step_ms.max(1)).filter(|earlier| *earlier >= end_ms) {
             at_ms = earlier;
+            if self.gaps.iter().any(|(from, to)| *from < at_ms && at_ms < *to) {
+                continue;
+            }
             let after = samples.partition_point(|sample| sample.at_ms <= at_ms);
             let before = after.checked_sub(1).and_then(|before| samples.get(before));
             let Some(before) = before else { break };
@@ -84,6 +108,18 @@ impl<const N: usize> Sample<N> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unknown_values_are_not_interpolated() {
+        let mut series = Series::<1>::new(&[Resolution { interval_ms: 2, capacity: 10 }]);
+        for at_ms in [0, 2, 10, 12] {
+            series.push(Sample { at_ms, values: [at_ms] });
+            if at_ms == 2 {
+                series.interrupt();
+            }
+        }
+        assert_eq!(Vec::from_iter(series.resample(12, 2).iter().map(|sample| sample.at_ms)), [12, 10, 2, 0]);
+    }
 
     #[test]
     fn older_samples_have_a_coarser_resolution() {

@@ -245,7 +245,7 @@ wire_structs! {
         loaded, loaded_bytes, capacity, head_timestamp, active_at as active_at_ms, is_paused,
         oldest_ready_at as oldest_ready_at_ms, groups, ungrouped, dead_letters, retrying, held_groups, held,
         is_polled, dead_letters_on_expiry, oldest_delivery_ms, slowest_ack_ms, looping_number, looping_redeliveries,
-        priorities, parked, evicted
+        priorities, parked, evicted, ready_growth, unacked_growth, retrying_growth
     }
 }
 

@@ -241,6 +241,9 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
             priorities: 33,
             parked: [(ParkCause::Cycle, ParkedAmount { messages: 34, bytes: 35 })].into_iter().collect(),
             evicted: 36,
+            ready_growth: -37,
+            unacked_growth: 38,
+            retrying_growth: 39,
         },
     };
     for response in [

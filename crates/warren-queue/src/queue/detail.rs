@@ -28,6 +28,7 @@ impl Queue {
             Some((position, redeliveries)) => (number(position), redeliveries),
             None => (0, loops.retry_loop(now).unwrap_or_default()),
         };
+        let [ready_growth, unacked_growth, retrying_growth] = self.meter.growth(now);
         Detail {
             loaded,
             // Estimated from the mean size of the ready messages, because summing them would be slow.
@@ -54,6 +55,9 @@ impl Queue {
             // These outlast the queue's state, so the host adds them.
             parked: Parked::default(),
             evicted: 0,
+            ready_growth,
+            unacked_growth,
+            retrying_growth,
         }
     }
 

@@ -1,44 +1,48 @@
-//! A queue's total and recent counters. They cover this leader's term; `shard::inherited` has those of earlier
+//! A queue's counters and their rates. They cover this leader's term; `shard::inherited` has those of earlier
 //! leaders.
 
 use warren_proto::session::QueueCounters;
 use warren_types::UnixMillis;
+use warren_types::rates::RateWindow;
 
 use super::ack_times::AckTimes;
 use super::capacity::Capacity;
 
-/// The current totals, and earlier samples of them.
+/// The numbers of messages that are ready, unacknowledged, and waiting for a retry.
+pub(super) type Lengths = [u64; 3];
+
+/// The current totals, and their recent changes.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     total: QueueCounters,
     capacity: Capacity,
     ack_times: AckTimes,
-    /// Earlier samples; `None` for a queue without any activity yet.
-    samples: Option<Box<Samples>>,
+    /// The lengths before the first activity.
+    initial_lengths: Lengths,
+    /// `None` for a queue without any activity yet.
+    windows: Option<Box<Windows>>,
 }
 
-#[derive(Debug, Default)]
-struct Samples {
-    /// The totals and the time of the last sample.
-    last: (QueueCounters, UnixMillis),
-    /// The totals at two earlier samples, at least `Meter::SPAN_MS` apart.
-    checkpoints: [(QueueCounters, UnixMillis); 2],
+#[derive(Debug)]
+struct Windows {
+    counters: RateWindow<{ QueueCounters::COUNT }>,
+    /// Growth is measured on the lengths themselves, because messages also leave without an ack.
+    lengths: RateWindow<3>,
     increased_at: UnixMillis,
 }
 
-impl Meter {
-    /// The minimum interval over which [`Self::recent`] measures, in milliseconds.
-    pub(crate) const SPAN_MS: u64 = 5_000;
+impl Windows {
+    fn starting_at(total: QueueCounters, lengths: Lengths, increased_at: UnixMillis) -> Box<Self> {
+        let (counters, lengths) =
+            (RateWindow::starting_at(total.to_array()), RateWindow::starting_at(lengths));
+        Box::new(Self { counters, lengths, increased_at })
+    }
+}
 
-    /// Creates a meter that continues from counters that last increased at `active_at`.
+impl Meter {
+    /// Creates the meter of an empty queue, which continues from counters that last increased at `active_at`.
     pub(crate) fn resume(total: QueueCounters, active_at: UnixMillis) -> Self {
-        let last = (total, active_at);
-        Self {
-            total,
-            capacity: Capacity::default(),
-            ack_times: AckTimes::default(),
-            samples: Some(Box::new(Samples { last, checkpoints: [last; 2], increased_at: active_at })),
-        }
+        Self { total, windows: Some(Windows::starting_at(total, [0; 3], active_at)), ..Self::default() }
     }
 
     pub(crate) fn total(&self) -> QueueCounters {
@@ -65,42 +69,41 @@ impl Meter {
         self.ack_times.slowest_ms()
     }
 
-    /// Takes a sample. Call it whenever the counters may have changed; it costs one copy.
-    pub(crate) fn sample(&mut self, now: UnixMillis) {
+    /// Takes a sample. Call it whenever the counters or the lengths may have changed.
+    pub(super) fn sample(&mut self, now: UnixMillis, lengths: Lengths) {
         self.ack_times.sample(now);
-        if self.samples.is_none() && self.total == QueueCounters::default() {
-            return;
+        if self.windows.is_none() {
+            // The messages that a new leader finds in the store are no growth.
+            for (initial, length) in self.initial_lengths.iter_mut().zip(lengths) {
+                *initial = (*initial).max(length.saturating_sub(self.total.publish));
+            }
+            if self.total == QueueCounters::default() && lengths == self.initial_lengths {
+                return;
+            }
+            self.windows =
+                Some(Windows::starting_at(QueueCounters::default(), self.initial_lengths, UnixMillis(0)));
         }
-        let samples = self.samples.get_or_insert_default();
-        let (before, at) = samples.last;
-        if before != self.total {
-            samples.increased_at = now;
+        let Some(windows) = &mut self.windows else { return };
+        if windows.counters.record(self.total.to_array(), now) {
+            windows.increased_at = now;
         }
-        if now.0.saturating_sub(at.0) >= Self::SPAN_MS {
-            // The earlier samples are too old to be useful.
-            let begin = UnixMillis(now.0.saturating_sub(Self::SPAN_MS));
-            samples.checkpoints = [(before, begin); 2];
-        } else if at.0.saturating_sub(samples.checkpoints[1].1.0) >= Self::SPAN_MS {
-            samples.checkpoints = [samples.checkpoints[1], samples.last];
-        }
-        samples.last = (self.total, now);
+        windows.lengths.record(lengths, now);
     }
 
     /// When the counters last increased; 0 if they never did.
     pub(crate) fn active_at(&self) -> UnixMillis {
-        self.samples.as_ref().map_or(UnixMillis(0), |samples| samples.increased_at)
+        self.windows.as_ref().map_or(UnixMillis(0), |windows| windows.increased_at)
     }
 
-    /// Returns how much the counters increased in the last few seconds, and the length of that interval in
-    /// milliseconds.
-    pub(crate) fn recent(&self, now: UnixMillis) -> (QueueCounters, u64) {
-        match &self.samples {
-            Some(samples) if now.0.saturating_sub(samples.last.1.0) < 2 * Self::SPAN_MS => {
-                let (before, since) = samples.checkpoints[0];
-                (self.total.since(before), now.0.saturating_sub(since.0).max(Self::SPAN_MS))
-            }
-            Some(_) | None => (QueueCounters::default(), Self::SPAN_MS),
-        }
+    /// Returns the rates of the counters.
+    pub(super) fn rates(&self, now: UnixMillis) -> QueueCounters {
+        let rates = self.windows.as_ref().map(|windows| windows.counters.rates(now));
+        rates.map(QueueCounters::from_array).unwrap_or_default()
+    }
+
+    /// Returns the rates of change of the [`Lengths`].
+    pub(super) fn growth(&self, now: UnixMillis) -> [i64; 3] {
+        self.windows.as_ref().map(|windows| windows.lengths.signed_rates(now)).unwrap_or_default()
     }
 }
 
@@ -108,37 +111,41 @@ impl Meter {
 mod tests {
     use super::*;
 
-    fn recent(meter: &Meter, now: u64) -> (u64, u64) {
-        let (tally, ms) = meter.recent(UnixMillis(now));
-        (tally.publish, ms)
-    }
-
-    fn publish(meter: &mut Meter, count: u64, now: u64) {
-        meter.total_mut().publish += count;
-        meter.sample(UnixMillis(now));
+    /// Publishes ten messages per second for 20 s, and returns the publish rate and the growth in thousandths per second.
+    fn measure(ready: impl Fn(u64) -> u64) -> (u64, i64) {
+        let mut meter = Meter::default();
+        for count in 1..=200 {
+            meter.total_mut().publish += 1;
+            meter.sample(UnixMillis(1_000_000 + count * 100), [ready(count), 0, 0]);
+        }
+        let now = UnixMillis(1_020_000);
+        (meter.rates(now).publish, meter.growth(now)[0])
     }
 
     #[test]
-    fn a_steady_rate_is_measured_correctly() {
+    fn growth_is_the_change_in_length_however_the_messages_leave() {
+        let (publish, growth) = measure(|count| count);
+        assert!(
+            (9_500..=10_500).contains(&publish) && (9_500..=10_500).contains(&growth),
+            "{publish} {growth}"
+        );
+        assert_eq!(measure(|count| count.min(50)), (publish, 0), "a queue at its length limit");
+    }
+
+    #[test]
+    fn the_backlog_that_a_new_leader_finds_is_no_growth() {
         let mut meter = Meter::default();
-        for second in 1_000..1_060 {
-            publish(&mut meter, 10, second * 1_000);
-            let (count, ms) = recent(&meter, second * 1_000);
-            let rate = count * 1_000 / ms;
-            if second >= 1_012 {
-                assert!((9..=11).contains(&rate), "{count} in {ms} ms at {second}");
-            }
-        }
-        assert_eq!(meter.total().publish, 600);
+        meter.total_mut().publish += 6;
+        meter.sample(UnixMillis(1_000_000), [50_006, 0, 0]);
+        assert_eq!(meter.growth(UnixMillis(1_005_000)), [1_000, 0, 0]);
     }
 
     #[test]
     fn old_activity_is_not_counted_as_recent() {
         let mut meter = Meter::default();
-        publish(&mut meter, 1_000, 1_000_000);
-        assert_eq!(recent(&meter, 1_000_000), (1_000, 5_000));
-        assert_eq!(recent(&meter, 1_010_000), (0, 5_000));
-        publish(&mut meter, 1, 9_000_000);
-        assert_eq!(recent(&meter, 9_000_000), (1, 5_000));
+        meter.total_mut().publish += 6;
+        meter.sample(UnixMillis(1_000_000), [0; 3]);
+        assert_eq!([1_005_000, 1_010_000].map(|now| meter.rates(UnixMillis(now)).publish), [1_000, 0]);
+        assert_eq!((meter.total().publish, meter.active_at()), (6, UnixMillis(1_000_000)));
     }
 }

@@ -227,13 +227,23 @@ impl Queue {
             && self.schedule.groups().is_none_or(|groups| groups.scheduler().peek().is_some())
     }
 
+    /// Clients may still hold the withheld messages, so they count as unacknowledged.
+    fn unacked_count(&self) -> u64 {
+        self.inventory.count(MessageState::Unacked) + self.inventory.count(MessageState::Withheld)
+    }
+
+    /// Updates the queue's rates. Call it whenever its counters or its length may have changed.
+    pub(crate) fn sample(&mut self, now: UnixMillis) {
+        let lengths = [self.ready(), self.unacked_count(), self.inventory.count(MessageState::Retrying)];
+        self.meter.sample(now, lengths);
+    }
+
     pub(crate) fn counts(&self) -> Counts {
         let count = |state| self.inventory.count(state);
         Counts {
             queue: self.id,
             ready: self.ready(),
-            // Clients may still hold the messages in `withheld`, so they count as unacknowledged.
-            unacked: count(MessageState::Unacked) + count(MessageState::Withheld),
+            unacked: self.unacked_count(),
             consumers: u32::try_from(self.consumers.len()).unwrap_or(u32::MAX),
             ready_bytes: self.inventory.estimated_ready_bytes(),
             delayed: count(MessageState::Scheduled) + count(MessageState::Retrying),
@@ -245,7 +255,7 @@ impl Queue {
 
     /// Returns the queue's counts, including the activity of the last few seconds.
     pub(crate) fn counts_at(&self, now: UnixMillis) -> Counts {
-        let (recent, recent_ms) = self.meter.recent(now);
+        let (recent, recent_ms) = (self.meter.rates(now), warren_types::rates::PERIOD_MS);
         let unacked_bytes = self.inventory.unacked().values().map(|holder| u64::from(holder.size)).sum();
         Counts { recent, recent_ms, unacked_bytes, detail: self.detail(now), ..self.counts() }
     }

@@ -71,7 +71,7 @@ impl IdleQueues {
     pub(super) fn counts(&self, id: QueueId) -> Option<Counts> {
         self.by_id.get(&id)?;
         let (total, active_at) = self.counters.get(&id).copied().unwrap_or_default();
-        let mut counts = Counts { queue: id, total, recent_ms: Meter::SPAN_MS, ..Counts::default() };
+        let mut counts = Counts { queue: id, total, ..Counts::default() };
         counts.detail.active_at = active_at.0;
         Some(counts)
     }

@@ -10,7 +10,6 @@ use warren_proto::session::{Counts, QueueCounters};
 use warren_types::QueueId;
 
 use super::HostLeader;
-use crate::queue::Meter;
 
 /// Maximum number of queues whose counters are passed on. It bounds the leadership offer and the next leader's listings.
 const QUEUES_MAX: usize = 4096;
@@ -38,7 +37,7 @@ impl InheritedCounters {
         for counts in &list {
             unlisted.remove(&counts.queue);
         }
-        let unused = |queue| Counts { queue, recent_ms: Meter::SPAN_MS, ..Counts::default() };
+        let unused = |queue| Counts { queue, ..Counts::default() };
         list.extend(unlisted.into_keys().map(unused));
         list.into_iter().map(|counts| self.add_to(counts)).collect()
     }

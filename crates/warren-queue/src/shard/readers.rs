@@ -24,7 +24,7 @@ impl HostLeader {
         for ((session, subscription), limit) in queue.finish_drains(now) {
             self.sessions.send(session, LeaderFrame::Drained { subscription, limit }, outputs);
         }
-        queue.meter.sample(now);
+        queue.sample(now);
         queue.update_capacity(now);
         queue.retain(now);
         outputs.extend(queue.start_head_search(now));

@@ -86,7 +86,7 @@ impl HostLeader {
             queue.enforce_limits(&mut self.cache);
         }
         queue.detach_arrivals();
-        queue.meter.sample(now);
+        queue.sample(now);
         queue.update_capacity(now);
         if queue.lanes.waits_for_mark() {
             self.proposals.request_mark(id);

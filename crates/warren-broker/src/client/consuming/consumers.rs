@@ -69,6 +69,13 @@ impl Client {
         Some(*consumer)
     }
 
+    /// Records how far a consumer has read a stream, for listings.
+    pub(in crate::client) fn record_offset(&mut self, subscription: SubscriptionId, offset: u64) {
+        if let Some(info) = self.consumers.listing_info.get_mut(&subscription) {
+            info.offset = Some(offset);
+        }
+    }
+
     /// Looks up a consumer.
     #[must_use]
     pub(in crate::client) fn consumer(&self, subscription: SubscriptionId) -> Option<Consumer> {

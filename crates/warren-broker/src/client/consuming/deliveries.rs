@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use warren_message::amqp10::to_amqp_091;
 use warren_message::with_header;
-use warren_queue::serving_order;
+use warren_queue::{serving_order, stream_offset};
 use warren_types::connection::{Deliveries, Delivery, DeliveryOrigin, Event};
 use warren_types::link::LinkEvent;
 use warren_types::{AMQPValue, AckMode, Message, MessageFormat, QueueHost, QueueId, SubscriptionId};
@@ -69,6 +69,9 @@ impl Client {
         // Only a quorum queue's leader sets this count, so it follows a conversion of the queue.
         let reports_counts = redelivered > 0 && messages.iter().any(|delivery| delivery.acquired_count > 0);
         let origin = consumer.origin(subscription, queue, reports_counts);
+        if let Some(last) = messages.last().filter(|_| origin.is_stream) {
+            self.record_offset(subscription, stream_offset(last.position));
+        }
         self.count_consumed(consumer.channel, queue, |counts| {
             match consumer.ack_mode {
                 AckMode::Automatic => counts.deliver_no_ack += messages.len() as u64,

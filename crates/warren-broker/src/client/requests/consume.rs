@@ -41,6 +41,7 @@ pub(in crate::client) async fn consume(
         session: caller.broker.session_id().0,
         subscription: subscription.0,
         timeout_ms: 0,
+        offset: None,
     });
     let consume_tag = consume.tag.clone();
     match subscribe(caller, consume, filters, subscription).await {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use warren_api::calls::{ChannelCounts, ChannelInfo};
 use warren_catalogue::QueueKind;
 use warren_raft::CatalogueHandle;
+use warren_types::rates::{PERIOD_MS, RateWindow};
 use warren_types::{ChannelNumber, PublishToken, QueueId};
 
 use super::unconfirmed::Unconfirmed;
@@ -15,7 +16,6 @@ use crate::clock;
 use crate::connections::delivery_counts::DeliveryCounters;
 use crate::connections::exchange_counts::ExchangeCounters;
 use crate::connections::meters::{Meter, Meters};
-use crate::connections::window::Window;
 
 /// Maximum number of rows per connection. Above it, the rows restart from 0; the sums are not affected.
 const ROWS_MAX: usize = 4096;
@@ -71,7 +71,7 @@ enum Object {
 #[derive(Default)]
 struct Channel {
     total: ChannelCounts,
-    window: Window<ChannelCounts>,
+    window: RateWindow<{ ChannelCounts::COUNT }>,
     active_at: u64,
 }
 
@@ -145,7 +145,7 @@ impl ChannelCounters {
         }
         self.has_news = true;
         self.refresh_queue_types();
-        let now = clock::now().0;
+        let now = clock::now();
         for index in self.changed.drain(..) {
             let Some(row) = self.rows.get_mut(index) else { continue };
             let pending = row.pending.take().unwrap_or_default();
@@ -155,7 +155,7 @@ impl ChannelCounters {
                     row.total = ChannelCounts::default();
                 }
                 if let Some(meter) = meter {
-                    meter.counters.add(&pending);
+                    meter.counters.add(&pending, now);
                 }
             }
             if let (Object::Queue(_, kind), Some(deliveries)) = (&row.object, &self.deliveries) {
@@ -163,10 +163,11 @@ impl ChannelCounters {
             }
             let channel = self.channels.entry(row.channel).or_default();
             self.published += usize::from(channel.total.publish == 0 && pending.publish > 0);
-            channel.active_at = now;
+            channel.active_at = now.0;
             for total in [&mut row.total, &mut channel.total, &mut self.total] {
                 *total = total.saturating_add(pending);
             }
+            channel.window.record(channel.total.to_array(), now);
         }
     }
 
@@ -201,13 +202,12 @@ impl ChannelCounters {
     /// Returns a description that has only the channel's counters.
     pub(crate) fn describe(&mut self, number: ChannelNumber) -> ChannelInfo {
         self.flush();
-        let Some(channel) = self.channels.get_mut(&number) else { return ChannelInfo::default() };
+        let Some(channel) = self.channels.get(&number) else { return ChannelInfo::default() };
         let (total, active_at) = (channel.total, channel.active_at);
-        let (before, recent_ms) = channel.window.sample(total);
         let mut info = ChannelInfo {
             total,
-            recent: total.since(before),
-            recent_ms,
+            recent: ChannelCounts::from_array(channel.window.rates(clock::now())),
+            recent_ms: PERIOD_MS,
             active_at,
             ..ChannelInfo::default()
         };

@@ -298,7 +298,9 @@ impl StreamClient {
 
     fn apply(&mut self, outcome: Outcome) -> Result<StreamReply, StreamError> {
         let caller = &self.client.caller;
+        let user_provided_name = self.client.entry.info.lock().user_provided_name.clone();
         self.listing.lock().owner = Owner {
+            user_provided_name,
             connection: self.client.name.clone(),
             node: caller.broker.config().node_name.clone(),
             user: caller.user.to_string(),

@@ -49,6 +49,7 @@ impl NewSubscription {
             session: 0,
             subscription: 0,
             timeout_ms: 0,
+            offset: None,
         }
     }
 }

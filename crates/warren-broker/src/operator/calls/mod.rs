@@ -19,6 +19,7 @@ use warren_rpc::CallError;
 use warren_types::{NodeId, QueueHost};
 
 use super::Operator;
+use super::admin::Partial;
 use crate::cluster::requests::{AdminError, LEADER_TIMEOUT, NODE_TIMEOUT, RequestError};
 use crate::context::Broker;
 
@@ -51,6 +52,31 @@ impl Operator {
             Some((node, response.ok()??))
         }));
         join_all(calls).await.into_iter().flatten().collect()
+    }
+
+    /// Runs a request about clients on all nodes, and combines the responses with `add`.
+    ///
+    /// A node that the majority has lost contact with serves no clients, so it is not missing from the result. Without a
+    /// majority, this node cannot know that.
+    pub(super) async fn gather<C: Call, T: Default>(
+        &self,
+        request: C,
+        add: impl Fn(&mut T, C::Response),
+    ) -> Partial<T> {
+        let broker = &*self.broker;
+        let (connected, has_majority) = (broker.connected_nodes(), broker.has_majority());
+        let responses = self.call_all(request).await;
+        let is_missing = |node: NodeId| {
+            (connected.contains(&node) || !has_majority)
+                && responses.iter().all(|(responder, _)| *responder != node)
+        };
+        let unresponsive = {
+            let catalogue = broker.catalogue().read();
+            catalogue.nodes().filter(|node| is_missing(node.id)).map(|node| node.name.clone()).collect()
+        };
+        let mut value = T::default();
+        responses.into_iter().for_each(|(_, response)| add(&mut value, response));
+        Partial { value, unresponsive }
     }
 }
 

@@ -10,8 +10,8 @@ use warren_api::{Node, Overview, Queue, Rate, Shard};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, decode};
 use crate::operator::nodes::format_alarms;
-use crate::operator::pluralize;
 use crate::operator::table::{Table, or_dash};
+use crate::operator::{pluralize, pluralize_known};
 
 /// Maximum number of leader changes to show.
 const CHANGES_MAX: usize = 5;
@@ -100,17 +100,17 @@ impl Page {
             format!(
                 "{}: {} ready, {} unacked; publish {}/s, deliver {}/s, ack {}/s",
                 escaped(cluster_name),
-                pluralize(queue_totals.messages_ready, "message"),
-                queue_totals.messages_unacknowledged,
+                pluralize_known(queue_totals.messages_ready, "message"),
+                or_dash(queue_totals.messages_unacknowledged),
                 format_rate(message_stats.publish_details.as_ref()),
                 format_rate(message_stats.deliver_get_details.as_ref()),
                 format_rate(message_stats.ack_details.as_ref()),
             ),
             [
                 pluralize(object_totals.queues, "queue"),
-                pluralize(object_totals.consumers, "consumer"),
-                pluralize(object_totals.connections, "connection"),
-                pluralize(object_totals.channels, "channel"),
+                pluralize_known(object_totals.consumers, "consumer"),
+                pluralize_known(object_totals.connections, "connection"),
+                pluralize_known(object_totals.channels, "channel"),
             ]
             .join(", "),
             String::new(),
@@ -135,14 +135,16 @@ impl Page {
                 (true, true) => "drained",
                 (true, false) => "running",
             };
+            // The API reports 0 for all statistics of a node that did not respond.
+            let known = |value: u64| or_dash((node.uptime > 0).then_some(value));
             table.row([
                 node.name.clone(),
                 state.to_owned(),
                 format_alarms(node).to_owned(),
                 node.shards_led.to_string(),
-                node.sockets_used.to_string(),
-                (node.mem_used >> 20).to_string(),
-                (node.disk_free >> 20).to_string(),
+                known(node.sockets_used),
+                known(node.mem_used >> 20),
+                known(node.disk_free >> 20),
             ]);
         }
         table
@@ -157,6 +159,8 @@ impl Page {
         let mut table = Table::new(&columns, 3);
         for queue in &self.queues {
             let stats = queue.message_stats.as_ref();
+            // A queue that has counts but no counters has had no traffic.
+            let idle = queue.messages_ready.map(|_| Rate::default());
             table.row([
                 queue.name.clone(),
                 queue.vhost.clone(),
@@ -164,8 +168,8 @@ impl Page {
                 or_dash(queue.messages_ready),
                 or_dash(queue.messages_unacknowledged),
                 or_dash(queue.consumers),
-                format_rate(stats.and_then(|stats| stats.publish_details.as_ref())),
-                format_rate(stats.and_then(|stats| stats.deliver_get_details.as_ref())),
+                format_rate(stats.and_then(|stats| stats.publish_details.as_ref()).or(idle.as_ref())),
+                format_rate(stats.and_then(|stats| stats.deliver_get_details.as_ref()).or(idle.as_ref())),
             ]);
         }
         table
@@ -173,7 +177,7 @@ impl Page {
 }
 
 fn format_rate(details: Option<&Rate>) -> String {
-    let rate = details.map_or(0.0, |details| details.rate);
+    let Some(&Rate { rate, .. }) = details else { return "-".to_owned() };
     if rate >= 10.0 { format!("{rate:.0}") } else { format!("{rate:.1}") }
 }
 
@@ -199,6 +203,14 @@ mod tests {
             assert!(text.contains(expected), "{expected}: {text}");
         }
         assert!(!text.contains('\u{1b}'), "{text:?}");
+    }
+
+    #[test]
+    fn unknown_figures_are_not_shown_as_zero() {
+        let text = page("a").lines(&LeaderHistory::default()).join("\n");
+        for expected in ["- unacked; publish -/s", "unknown connections"] {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
     }
 
     #[test]

@@ -227,7 +227,10 @@ fn status(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
         section(
             "Totals",
             &[
-                format!("Connection count: {}", totals.connections),
+                format!(
+                    "Connection count: {}",
+                    totals.connections.map_or_else(|| "unknown".to_owned(), |count| count.to_string())
+                ),
                 format!("Queue count: {}", totals.queues),
                 format!("Virtual host count: {vhosts}"),
             ],

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 
 use futures_util::future::join;
 use warren_api::{Channel, ChannelDetails, ConnectionDetails, Consumer, QueueName};
-use warren_broker::admin::{ChannelInfo, ConnectionInfo, ConsumerInfo, CountsTimeout};
+use warren_broker::admin::{ChannelInfo, ConnectionInfo, ConsumerInfo, CountsTimeout, Partial};
 use warren_types::{AMQPValue, QueueHost, QueueId, QueueSpec};
 
-use super::connections::peer_address;
+use super::connections::{not_listed, peer_address};
 use crate::api::queues::details::idle_since;
 use crate::api::{ApiRequest, NodeNames, message_stats};
 use crate::error::ApiError;
@@ -20,9 +20,9 @@ impl ApiRequest<'_> {
         vhost: Option<&str>,
         connection: Option<&str>,
     ) -> Result<Reply, ApiError> {
-        let connections = self.visible_connections(true).await;
+        let Partial { value: connections, unresponsive } = self.visible_listing(true).await;
         if connection.is_some_and(|name| !connections.iter().any(|known| known.name == name)) {
-            return Err(ApiError::ObjectNotFound);
+            return Err(not_listed(&unresponsive));
         }
         let names = self.node_names();
         let selected = connections.iter().filter(|known| {
@@ -31,12 +31,13 @@ impl ApiRequest<'_> {
         let channels = selected.flat_map(|known| {
             known.opened_channels().map(|channel| describe_channel(known, channel, &names))
         });
-        Ok(Reply::list(channels))
+        Ok(Reply::partial_list(channels, if connection.is_some() { Vec::new() } else { unresponsive }))
     }
 
     pub(crate) async fn channel(&self, name: &str) -> Result<Reply, ApiError> {
         let names = self.node_names();
-        for connection in self.visible_connections(true).await {
+        let Partial { value: connections, unresponsive } = self.visible_listing(true).await;
+        for connection in connections {
             for channel in connection.opened_channels() {
                 if channel_name(&connection, channel) == name {
                     let consumed = channel.consumers.iter().map(|one| (&*connection.vhost, &*one.queue));
@@ -52,21 +53,25 @@ impl ApiRequest<'_> {
                 }
             }
         }
-        Err(ApiError::ObjectNotFound)
+        Err(not_listed(&unresponsive))
     }
 
     pub(crate) async fn consumers(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
-        let (mut consumers, activity) =
+        let (Partial { value: mut consumers, unresponsive }, activity) =
             join(self.consumers_of(vhost, None), self.stream_activity(vhost)).await;
         consumers.extend(self.as_queue_consumers(activity, vhost));
-        Ok(Reply::list(consumers))
+        Ok(Reply::partial_list(consumers, unresponsive))
     }
 
     /// Returns the consumers that the caller can see, optionally only those of one vhost or queue. Consumers that
     /// use the stream protocol are not included.
-    pub(crate) async fn consumers_of(&self, vhost: Option<&str>, queue: Option<&str>) -> Vec<Consumer> {
+    pub(crate) async fn consumers_of(
+        &self,
+        vhost: Option<&str>,
+        queue: Option<&str>,
+    ) -> Partial<Vec<Consumer>> {
         let names = self.node_names();
-        let connections = self.visible_connections(true).await;
+        let Partial { value: connections, unresponsive } = self.visible_listing(true).await;
         let mut selected = Vec::new();
         for connection in connections.iter().filter(|one| vhost.is_none_or(|vhost| one.vhost == vhost)) {
             for channel in &connection.open {
@@ -78,10 +83,11 @@ impl ApiRequest<'_> {
         let consumed =
             selected.iter().map(|(connection, _, one)| (&*connection.vhost, &*one.queue)).collect();
         let single = self.find_single_active(consumed).await;
-        selected
+        let value = selected
             .into_iter()
             .map(|(connection, channel, one)| describe_consumer(connection, channel, one, &single, &names))
-            .collect()
+            .collect();
+        Partial { value, unresponsive }
     }
 
     /// Finds the active consumer of each of `queues`, given by vhost and name, that has
@@ -177,6 +183,7 @@ fn describe_consumer(
         messages_unacknowledged: (channel.unacknowledged == 0 || !channel.held.is_empty())
             .then(|| held.map_or(0, |held| held.count)),
         oldest_delivery_age_ms: held.map(|held| held.oldest_ms),
+        offset: consumer.offset,
         queue: QueueName { name: consumer.queue.clone(), vhost: connection.vhost.clone() },
         channel_details: ChannelDetails {
             name: if channel.number == 0 { String::new() } else { channel_name(connection, channel) },

@@ -2,7 +2,7 @@
 
 use axum::http::HeaderMap;
 use warren_api::{Connection, ConnectionDetails, Rate, UserConnection};
-use warren_broker::admin::ConnectionInfo;
+use warren_broker::admin::{ConnectionInfo, Partial};
 use warren_types::QueueSpec;
 
 use crate::api::{ApiRequest, NodeNames, message_stats};
@@ -17,16 +17,19 @@ const REASON_MAX_BYTES: usize = 200;
 
 impl ApiRequest<'_> {
     pub(crate) async fn connections(&self, vhost: Option<&str>) -> Reply {
-        let mut connections = self.visible_connections(false).await;
+        let Partial { value: mut connections, unresponsive } = self.visible_listing(false).await;
         connections.retain(|connection| vhost.is_none_or(|vhost| connection.vhost == vhost));
         let names = self.node_names();
-        Reply::list(connections.iter().map(|connection| describe_connection(connection, &names)))
+        Reply::partial_list(
+            connections.iter().map(|connection| describe_connection(connection, &names)),
+            unresponsive,
+        )
     }
 
     pub(crate) async fn connection(&self, name: &str) -> Result<Reply, ApiError> {
-        let connections = self.visible_connections(true).await;
+        let Partial { value: connections, unresponsive } = self.visible_listing(true).await;
         let connection = connections.iter().find(|connection| connection.name == name);
-        let connection = connection.ok_or(ApiError::ObjectNotFound)?;
+        let connection = connection.ok_or_else(|| not_listed(&unresponsive))?;
         let message_stats = message_stats::for_channels(&connection.open);
         Ok(Reply::document(&Connection {
             message_stats,
@@ -35,9 +38,9 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn sessions(&self, name: &str) -> Result<Reply, ApiError> {
-        let connections = self.visible_connections(true).await;
+        let Partial { value: connections, unresponsive } = self.visible_listing(true).await;
         let connection = connections.iter().find(|connection| connection.name == name);
-        let connection = connection.ok_or(ApiError::ObjectNotFound)?;
+        let connection = connection.ok_or_else(|| not_listed(&unresponsive))?;
         if !connection.protocol.ends_with("AMQP 1-0") {
             return Err(ApiError::BadRequest("connection does not use AMQP 1.0".to_owned()));
         }
@@ -70,15 +73,18 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn connections_of_user(&self, user: &str) -> Result<Reply, ApiError> {
-        let mut connections = self.visible_connections(false).await;
+        let Partial { value: mut connections, unresponsive } = self.visible_listing(false).await;
         connections.retain(|connection| connection.user == user);
         let names = self.node_names();
-        Ok(Reply::list(connections.into_iter().map(|connection| UserConnection {
-            name: connection.name,
-            vhost: connection.vhost,
-            user: connection.user,
-            node: names.get(connection.node),
-        })))
+        Ok(Reply::partial_list(
+            connections.into_iter().map(|connection| UserConnection {
+                name: connection.name,
+                vhost: connection.vhost,
+                user: connection.user,
+                node: names.get(connection.node),
+            }),
+            unresponsive,
+        ))
     }
 
     pub(crate) async fn close_connections_of_user(
@@ -96,10 +102,23 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn visible_connections(&self, detailed: bool) -> Vec<ConnectionInfo> {
-        let mut connections = self.admin.all_connections(detailed).await;
-        connections.retain(|connection| self.caller.is_monitor() || self.caller.is_user(&connection.user));
-        connections
+        self.visible_listing(detailed).await.value
     }
+
+    /// Lists the connections that the caller can see, and the nodes that did not report theirs.
+    pub(crate) async fn visible_listing(&self, detailed: bool) -> Partial<Vec<ConnectionInfo>> {
+        let mut listing = self.admin.connection_listing(detailed).await;
+        listing.value.retain(|connection| self.caller.is_monitor() || self.caller.is_user(&connection.user));
+        listing
+    }
+}
+
+/// The error for a client that is not in a listing. It may be connected to a node that did not respond.
+pub(super) fn not_listed(unresponsive: &[String]) -> ApiError {
+    if unresponsive.is_empty() {
+        return ApiError::ObjectNotFound;
+    }
+    ApiError::Unavailable(format!("failed to list the clients of {}: no response", unresponsive.join(", ")))
 }
 
 fn close_reason(headers: &HeaderMap) -> &str {

@@ -16,7 +16,8 @@ impl ApiRequest<'_> {
     pub(crate) async fn health_summary(&self) -> Result<Reply, ApiError> {
         let (snapshot, problems) = tokio::join!(self.snapshot(), self.visible_problems());
         let snapshot = snapshot?;
-        let backlog = snapshot.backlog(|vhost| self.caller.is_monitor() || self.caller.can_see(vhost));
+        let backlog =
+            snapshot.backlog(|vhost| self.caller.is_monitor() || self.caller.can_see(vhost)).known();
         let (warnings, others): (Vec<&Problem>, Vec<&Problem>) =
             problems.iter().partition(|problem| problem.severity == Severity::Warning.as_str());
         Ok(Reply::document(&ClusterHealth {
@@ -29,8 +30,8 @@ impl ApiRequest<'_> {
             problems,
             cluster: self.admin.cluster_name(),
             role: paired_role(self.admin),
-            messages: backlog.messages(),
-            messages_details: Rate::new(backlog.growth),
+            messages: backlog.map(|backlog| backlog.messages()),
+            messages_details: backlog.map(|backlog| Rate::new(backlog.growth.messages())),
         }))
     }
 

@@ -176,7 +176,12 @@ fn activity(now: &ProcessStats, earlier: &ProcessStats) -> Node {
         // Clients such as Zocalo's reject a fraction.
         io_sync_avg_time: (recent.sync_us.checked_div(recent.syncs).unwrap_or_default() as f64 / 1000.0)
             .round(),
-        churn: churn(&Flow { total: now.traffic, recent: now.traffic.since(earlier.traffic), recent_ms }),
+        churn: churn(&Flow {
+            total: now.traffic,
+            recent: now.traffic.since(earlier.traffic),
+            recent_ms,
+            ..Flow::default()
+        }),
         ..Node::default()
     }
 }

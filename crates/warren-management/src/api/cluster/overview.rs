@@ -27,25 +27,25 @@ const EXCHANGE_TYPES: &[&str] = &[
 
 impl ApiRequest<'_> {
     pub(crate) async fn overview(&self) -> Result<Reply, ApiError> {
-        let snapshot = self.snapshot().await?;
+        let (snapshot, connections, flow) =
+            tokio::join!(self.snapshot(), self.visible_listing(false), self.admin.flow());
+        let (snapshot, connections, flow) = (snapshot?, connections.complete(), flow.complete());
         let can_see = |vhost: &str| self.caller.is_monitor() || self.caller.can_see(vhost);
         let visible = snapshot.totals.iter().filter(|(vhost, _)| can_see(vhost));
         let totals = visible.fold(Totals::default(), |sum, (_, one)| sum.saturating_add(one));
-        let Totals { queues, consumers, .. } = totals;
+        let (queues, totals) = (totals.queues, totals.known());
         let exchanges =
             self.admin.exchanges(None).into_iter().filter(|exchange| can_see(&exchange.vhost)).count();
-        let connections = self.visible_connections(false).await;
-        let channels: u64 = connections.iter().map(|connection| u64::from(connection.channels)).sum();
-        let mut stats = MessageCounters::from_totals(&totals).message_stats();
-        let flow = self.admin.flow().await;
+        let mut stats =
+            totals.map(|totals| MessageCounters::from_totals(&totals).message_stats()).unwrap_or_default();
         if self.caller.is_monitor() {
-            add_publisher_counters(&mut stats, &flow);
-        } else {
+            add_publisher_counters(&mut stats, flow.as_ref());
+        } else if let Some(flows) = self.admin.vhost_flows().await.complete() {
             let mut own = VhostFlow::default();
-            for flow in self.admin.vhost_flows().await.iter().filter(|flow| can_see(&flow.vhost)) {
-                message_stats::add_flow(&mut own, flow);
-            }
+            flows.values().filter(|flow| can_see(&flow.vhost)).for_each(|flow| own.include(flow));
             stats = message_stats::for_vhost(&own).unwrap_or(stats);
+        } else {
+            add_publisher_counters(&mut stats, None);
         }
         let retention =
             [("global", &[600, 3600, 86400][..]), ("basic", &[600, 3600]), ("detailed", &[600, 3600])];
@@ -67,13 +67,14 @@ impl ApiRequest<'_> {
             default_queue_type: "classic".into(),
             is_op_policy_updating_enabled: true,
             message_stats: stats,
-            churn_rates: churn(&flow),
-            queue_totals: queue_totals(&totals),
-            backlog: queue_totals(&snapshot.backlog(can_see)),
+            churn_rates: flow.as_ref().map(churn),
+            queue_totals: totals.map(queue_totals).unwrap_or_default(),
+            backlog: snapshot.backlog(can_see).known().map(queue_totals).unwrap_or_default(),
             object_totals: ObjectTotals {
-                channels,
-                connections: connections.len() as u64,
-                consumers,
+                channels: connections.as_ref().map(|all| all.iter().map(|one| u64::from(one.channels)).sum()),
+                connections: connections.as_ref().map(|all| all.len() as u64),
+                // Only their own nodes know the stream protocol's consumers.
+                consumers: totals.filter(|_| connections.is_some()).map(|totals| totals.consumers),
                 exchanges: exchanges as u64,
                 queues: queues as u64,
             },
@@ -110,15 +111,14 @@ impl ApiRequest<'_> {
     }
 }
 
-fn queue_totals(totals: &Totals) -> QueueTotals {
-    let (ready_rate, unacked_rate) = MessageCounters::from_totals(totals).growth();
+fn queue_totals(totals: Totals) -> QueueTotals {
     QueueTotals {
-        messages: totals.messages(),
-        messages_details: Rate::new(ready_rate + unacked_rate),
-        messages_ready: totals.ready,
-        messages_ready_details: Rate::new(ready_rate),
-        messages_unacknowledged: totals.unacked,
-        messages_unacknowledged_details: Rate::new(unacked_rate),
+        messages: Some(totals.messages()),
+        messages_details: Some(Rate::new(totals.growth.messages())),
+        messages_ready: Some(totals.ready),
+        messages_ready_details: Some(Rate::new(totals.growth.ready)),
+        messages_unacknowledged: Some(totals.unacked),
+        messages_unacknowledged_details: Some(Rate::new(totals.growth.unacked)),
     }
 }
 

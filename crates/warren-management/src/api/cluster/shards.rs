@@ -19,7 +19,7 @@ impl ApiRequest<'_> {
                 lags.entry((lag.shard, reporter)).or_default().push((lag.node, lag.entries));
             }
         }
-        let mut shards = self.admin.shards();
+        let mut shards = self.admin.current_shards();
         for shard in &mut shards {
             // Use only the current leader's report, because a former leader may still report a lag.
             shard.lag =

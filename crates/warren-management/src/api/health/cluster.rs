@@ -63,7 +63,7 @@ impl ApiRequest<'_> {
         // it.
         let nodes = self.admin.nodes();
         let is_running = |id| nodes.iter().any(|node| node.id == id && node.running);
-        let mut leaderless = self.admin.shards();
+        let mut leaderless = self.admin.current_shards();
         leaderless.retain(|group| group.shard.is_some() && !group.leader.is_some_and(is_running));
         fail_if_any(&leaderless, "There are groups without a leader")
     }

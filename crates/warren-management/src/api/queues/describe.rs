@@ -11,12 +11,13 @@ use crate::api::NodeNames;
 use crate::api::rates::MessageCounters;
 use crate::field_table;
 use crate::queue_type::queue_type;
+use crate::stats::Growth;
 
 pub(super) fn describe_queue(queue: &QueueInfo, names: &NodeNames) -> Queue {
     let spec = &queue.spec;
     let leader = queue.leader.map(|node| names.get(node));
     let counters = MessageCounters::of(queue);
-    let (ready_rate, unacked_rate) = counters.growth();
+    let growth = Growth::new(&queue.detail.unwrap_or_default(), queue.recent.0, queue.recent.1);
     let messages = queue.messages();
     // Omit unknown counts rather than report a misleading 0, as RabbitMQ does for a queue that is down.
     let mut described = Queue {
@@ -40,11 +41,11 @@ pub(super) fn describe_queue(queue: &QueueInfo, names: &NodeNames) -> Queue {
         group_by: queue.group_by.as_ref().map(ToString::to_string),
         consumers: queue.consumers.map(u64::from),
         messages,
-        messages_details: messages.map(|_| Rate::new(ready_rate + unacked_rate)),
+        messages_details: messages.map(|_| Rate::new(growth.messages())),
         messages_ready: queue.ready,
-        messages_ready_details: queue.ready.map(|_| Rate::new(ready_rate)),
+        messages_ready_details: queue.ready.map(|_| Rate::new(growth.ready)),
         messages_unacknowledged: queue.unacked,
-        messages_unacknowledged_details: queue.unacked.map(|_| Rate::new(unacked_rate)),
+        messages_unacknowledged_details: queue.unacked.map(|_| Rate::new(growth.unacked)),
         messages_delayed: queue.delayed,
         message_bytes: queue.unacked_bytes.map(|bytes| bytes.saturating_add(queue.ready_bytes.unwrap_or(0))),
         message_bytes_ready: queue.ready_bytes,

@@ -7,14 +7,13 @@ use serde_json::Value;
 use warren_broker::admin::{Counts, QueueCounters, QueueInfo};
 
 use super::describe::{describe_queue, state};
-use crate::api::rates::MessageCounters;
 use crate::api::{ApiRequest, NodeNames};
 use crate::error::ApiError;
 use crate::offload::offload;
 use crate::response::listing::Listing;
 use crate::response::order::SortKey;
 use crate::response::reply::{Reply, to_value};
-use crate::stats::{Directory, Entry, Position, QueueResponses, QueueTable, per_second};
+use crate::stats::{Directory, Entry, Growth, Position, QueueResponses, QueueTable, per_second};
 
 impl ApiRequest<'_> {
     pub(crate) async fn queues(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
@@ -131,10 +130,7 @@ fn numeric_field(field: &str) -> Option<fn(&Counts) -> Option<f64>> {
         "message_bytes_unacknowledged" => |counts| Some(counts.unacked_bytes as f64),
         "memory" => |counts| Some(counts.detail.loaded_bytes as f64),
         "consumers" => |counts| Some(counts.consumers.into()),
-        "messages_details.rate" => |counts| {
-            let (ready, unacked) = MessageCounters::from_counts(counts).growth();
-            Some(ready + unacked)
-        },
+        "messages_details.rate" => |counts| Some(Growth::of(counts).messages()),
         "message_stats.publish_details.rate" => |counts| rate(counts, counts.recent.publish),
         "message_stats.ack_details.rate" => |counts| rate(counts, counts.recent.ack),
         "message_stats.deliver_get_details.rate" => |counts| {

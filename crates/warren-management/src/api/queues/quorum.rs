@@ -16,7 +16,7 @@ impl ApiRequest<'_> {
         let QueueHost::Shard(shard) = queue.spec.host else {
             return Ok(Reply::check(&HealthCheck::failed("classic_queue_not_supported")));
         };
-        let groups = self.admin.shards();
+        let groups = self.admin.current_shards();
         let group = groups.iter().find(|group| group.shard == Some(shard)).ok_or(ApiError::ObjectNotFound)?;
         let names = self.node_names();
         let this = self.admin.nodes().into_iter().find(|node| node.this).map(|node| node.id);

@@ -58,7 +58,7 @@ fn column(name: &str) -> Option<Column> {
             arrived_at => -(arrived_at as f64),
         },
         "consumers" => |stats| f64::from(stats.consumers),
-        "messages_details.rate" => |stats| f64::from(stats.growth()),
+        "messages_details.rate" => |stats| f64::from(stats.growth),
         "message_stats.publish_details.rate" => |stats| f64::from(stats.publish),
         "message_stats.deliver_get_details.rate" => |stats| f64::from(stats.deliver),
         "message_stats.ack_details.rate" => |stats| f64::from(stats.ack),
@@ -205,7 +205,7 @@ impl Search {
         let rate = |rate: f32| Some(Rate::new(rate.into()));
         Some(QueueSummary {
             messages: Some(stats.messages()),
-            messages_details: rate(stats.growth()),
+            messages_details: rate(stats.growth),
             messages_ready: Some(stats.ready),
             messages_scheduled: Some(stats.scheduled).filter(|count| *count > 0),
             messages_held: stats.has_held_groups.then_some(stats.held),

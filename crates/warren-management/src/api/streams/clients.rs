@@ -5,7 +5,7 @@ use warren_api::{
     ChannelDetails, Consumer, QueueName, StreamConnectionDetails, StreamConsumer, StreamPublisher,
 };
 use warren_broker::admin::{
-    ConnectionInfo, StreamActivity, StreamConsumerInfo, StreamOwner, StreamPublisherInfo,
+    ConnectionInfo, Partial, StreamActivity, StreamConsumerInfo, StreamOwner, StreamPublisherInfo,
 };
 
 use crate::api::ApiRequest;
@@ -18,10 +18,13 @@ const PROTOCOL: &str = "stream";
 
 impl ApiRequest<'_> {
     pub(crate) async fn stream_connections(&self, vhost: Option<&str>) -> Reply {
-        let mut connections = self.visible_connections(false).await;
+        let Partial { value: mut connections, unresponsive } = self.visible_listing(false).await;
         connections.retain(|one| one.protocol == PROTOCOL && vhost.is_none_or(|vhost| one.vhost == vhost));
         let names = self.node_names();
-        Reply::list(connections.iter().map(|connection| describe_connection(connection, &names)))
+        Reply::partial_list(
+            connections.iter().map(|connection| describe_connection(connection, &names)),
+            unresponsive,
+        )
     }
 
     pub(crate) async fn stream_connection(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
@@ -140,15 +143,17 @@ fn describe_consumer(consumer: StreamConsumerInfo) -> StreamConsumer {
 }
 
 fn describe_endpoints(owner: Option<StreamOwner>, stream: String) -> (StreamConnectionDetails, QueueName) {
-    let StreamOwner { connection, node, user, vhost } = owner.unwrap_or_default();
+    let StreamOwner { connection, node, user, vhost, user_provided_name } = owner.unwrap_or_default();
     let (peer_host, peer_port) = peer_address_in(&connection);
-    let details = StreamConnectionDetails { name: connection, node, user, peer_host, peer_port };
+    let details =
+        StreamConnectionDetails { name: connection, user_provided_name, node, user, peer_host, peer_port };
     (details, QueueName { vhost, name: stream })
 }
 
 /// The protocol has no channels or consumer tags. RabbitMQ reports the same placeholders for them.
 fn to_queue_consumer(consumer: StreamConsumer) -> Consumer {
-    let StreamConnectionDetails { name, node, user, peer_host, peer_port } = consumer.connection_details;
+    let StreamConnectionDetails { name, user_provided_name, node, user, peer_host, peer_port } =
+        consumer.connection_details;
     Consumer {
         consumer_tag: format!("stream.subid-{}", consumer.subscription_id),
         queue: consumer.queue,
@@ -158,7 +163,7 @@ fn to_queue_consumer(consumer: StreamConsumer) -> Consumer {
             node,
             user,
             connection_name: name,
-            user_provided_name: None,
+            user_provided_name,
             peer_host,
             peer_port,
         },

@@ -13,6 +13,7 @@ use warren_broker::admin::{
 use warren_types::NodeId;
 
 use super::local::{check_node_certificates, is_local};
+use super::upstreams::check_upstreams;
 
 pub(super) async fn collect(admin: Arc<Operator>) -> Findings {
     let (statuses, process_stats, links, flow, standby) = tokio::join!(
@@ -35,14 +36,15 @@ pub(super) async fn collect(admin: Arc<Operator>) -> Findings {
         held_format: admin.global_parameter(UPGRADE_HOLD).map(|_| admin.log_formats().enabled),
         unroutable_rate: 0.0,
         history_drops: HistoryDrops {
-            disk: flow.recent.drop_history_disk,
-            max_bytes: flow.recent.drop_history_max_bytes,
-            index_size: flow.recent.drop_history_index_size,
+            disk: flow.value.increase.drop_history_disk,
+            max_bytes: flow.value.increase.drop_history_max_bytes,
+            index_size: flow.value.increase.drop_history_index_size,
         },
     };
     let mut findings = Findings::default();
     facts.check(&mut findings);
     check_links(links, &mut findings);
+    check_upstreams(admin.as_ref(), &mut findings);
     findings.add_unroutable(statuses.values().flat_map(unroutable_facts).collect());
     for quota in admin.quotas() {
         if let Some((limit, value)) = quota.blocking_limit {

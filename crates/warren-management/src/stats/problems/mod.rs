@@ -8,6 +8,7 @@ mod consumers;
 mod local;
 mod queues;
 mod refresh;
+mod upstreams;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
-use warren_api::problems::{DeadLetterTarget, Findings, QueueFacts, is_majority_lost, kinds};
+use warren_api::problems::{DeadLetterTarget, Findings, QueueFacts, kinds};
 use warren_broker::admin::{CatalogueReader, CountsTimeout, Operator, Role};
 use warren_types::{NodeId, QueueHost, QueueId};
 
@@ -51,12 +51,9 @@ pub(super) async fn collect(admin: Arc<Operator>, cache: Arc<QueueCache>, max_ag
 }
 
 fn leaderless_hosts(admin: &Operator) -> BTreeSet<QueueHost> {
-    let (nodes, mut shards) = (admin.nodes(), admin.shards());
+    let (nodes, mut shards) = (admin.nodes(), admin.current_shards());
     let is_running = |id: NodeId| nodes.iter().any(|node| node.running && node.id == id);
-    shards.retain(|shard| {
-        let running = shard.members.iter().filter(|id| is_running(**id)).count();
-        is_majority_lost(running, shard.members.len()) || !shard.leader.is_some_and(is_running)
-    });
+    shards.retain(|shard| !shard.leader.is_some_and(is_running));
     shards.iter().filter_map(|shard| shard.shard).map(QueueHost::Shard).collect()
 }
 
@@ -141,8 +138,15 @@ fn scan_vhost(
         findings
             .add_policy_conflict(vhost, &spec.name, || reader.policy_conflict(spec.id).unwrap_or_default());
     }
+    for (target, queues) in settings.iter().flat_map(|summary| &summary.dead_letter_targets) {
+        if !reader.has_target(vhost, target) {
+            for spec in queues.iter().filter_map(|id| reader.spec_by_id(*id)) {
+                findings.add_missing_target(vhost, &spec.name, target);
+            }
+        }
+    }
     let targets = LazyCell::new(|| {
-        settings.iter().flat_map(|summary| &summary.dead_letter_targets).collect::<BTreeSet<_>>()
+        settings.iter().flat_map(|summary| summary.dead_letter_targets.keys()).collect::<BTreeSet<_>>()
     });
     for entry in snapshot.directory.candidates(vhost, ids) {
         let queue = facts_of(snapshot, entry);

@@ -71,6 +71,7 @@ fn calls_about_clients_round_trip() {
         session: 3,
         subscription: 4,
         timeout_ms: 5,
+        offset: None,
     };
     let channel = ChannelInfo {
         number: 3,
@@ -142,7 +143,10 @@ fn calls_about_clients_round_trip() {
 #[test]
 fn calls_about_nodes_round_trip() {
     let traffic = Traffic { publish: 1, queue_deleted: 2, ..Traffic::default() };
-    round_trip(GetFlow {}, Flow { total: traffic, recent: Traffic::default(), recent_ms: 5 });
+    round_trip(
+        GetFlow {},
+        Flow { total: traffic, recent: Traffic::default(), recent_ms: 5, ..Flow::default() },
+    );
     round_trip(GetProcessStats {}, ProcessStats { process_id: 1, traffic, ..ProcessStats::default() });
     round_trip(GetExchangeFlows {}, vec![ExchangeFlow { publish_in: 3, ..ExchangeFlow::default() }]);
     round_trip(GetVhostFlows {}, vec![VhostFlow { vhost: "/".into(), ..VhostFlow::default() }]);
