@@ -121,15 +121,15 @@ function navigate() {
 /** The cluster health summary that every page shows. @param {any} health */
 function healthSummary(health) {
   const silenceMs = Date.now() - live.lastResponseAt;
-  if (silenceMs > 6_000) return html`<div class="health">${state("bad", "Disconnected")}<p>No response from the node for ${Math.round(silenceMs / 1000)} s. Retrying.</p></div>`;
-  if (!health || health instanceof ApiError) return html`<div class="health">${state("idle", "…")}</div>`;
+  if (live.isDisconnected()) return html`<div class="health">${state("bad", "Disconnected")}<p>No response from the node for ${Math.round(silenceMs / 1000)} s. Retrying.</p></div>`;
+  if (!health || health instanceof ApiError) return html`<div class="health">${state("idle", health ? "Unknown" : "…")}</div>`;
   const severities = /** @type {const} */ ({ healthy: "good", degraded: "warn", failing: "bad" });
   const labels = { healthy: "Healthy", degraded: "Degraded", failing: "Failing" };
   const name = /** @type {keyof typeof severities} */ (health.state);
   return html`<a class="health" href="#/">
     ${state(severities[name], labels[name])}
     <p class="reason">${health.reasons[0]?.text ?? (health.warnings > 0 ? plural(health.warnings, "warning") : nothing)}</p>
-    <p class="depth"><b>${count(health.messages)}</b> queued, <span class=${health.messages_details.rate > 0.05 ? "grows" : ""}>${change(health.messages_details.rate)}</span></p>
+    <p class="depth">${health.messages === undefined ? "Queued messages unknown" : html`<b>${count(health.messages)}</b> queued, <span class=${health.messages_details.rate > 0.05 ? "grows" : ""}>${change(health.messages_details.rate)}</span>`}</p>
   </a>`;
 }
 
@@ -260,7 +260,7 @@ addEventListener("unhandledrejection", (event) => {
   notify(event.reason.message, "bad");
 });
 // Keep the time since the last response up to date while the node is unreachable.
-setInterval(() => Date.now() - live.lastResponseAt > 5_000 && refresh(), 1_000);
+setInterval(() => live.isDisconnected() && refresh(), 1_000);
 setInterval(() => user && !document.hidden && send("PUT", "/session").catch(() => {}), 3_600_000);
 user ??= await finishLogin().then((fresh) => fresh ?? whoAmI()).catch(showLoginError);
 if (user) {

@@ -45,6 +45,7 @@ const FILES: &[File] = files! {
     "core/history.js"
     "core/json.js"
     "core/live.js"
+    "core/majority.js"
     "core/passwords.js"
     "core/role.js"
     "core/route.js"

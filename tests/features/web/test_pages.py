@@ -358,6 +358,8 @@ def test_a_node_is_drained_and_taken_back(desk):
     do(page, "Drain")
     expect(second).to_contain_text("Shard leaders0")
     expect(second).to_contain_text("Drained")
+    expect(second).to_contain_text("which no other node can take")
+    expect(second).not_to_contain_text("Replicas moved")
     second.get_by_role("button", name="Undrain …").click()
     do(page, "Undrain")
     expect(second).to_contain_text("Running")

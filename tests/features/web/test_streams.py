@@ -1,6 +1,7 @@
 """Streams and stream protocol connections in the management UI."""
 
 import pytest
+from kit import amqp
 from kit.stream import Connection
 from playwright.sync_api import expect
 
@@ -10,7 +11,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 @pytest.fixture
 def client(nodes):
     with Connection(("127.0.0.1", nodes[-1].stream_port)) as client:
-        client.login().create("events")
+        client.login(properties={"connection_name": "indexer"}).create("events")
         yield client
         client.delete("events")
 
@@ -43,3 +44,18 @@ def test_a_stream_and_its_connection_show_publishers_consumers_and_lag(desk, cli
     expect(publishers.get_by_role("link")).to_have_text("events")
     subscription.credit()
     expect(consumers.locator("td.c-stream, td.c-offset, td.c-lag")).to_have_text(["events", "4", "0"])
+
+
+def test_consumers_of_all_protocols_are_listed_by_name_with_their_lag(desk, nodes, client):
+    client.publisher("events").store(b"a", b"b", b"c", b"d", b"e")
+    client.subscribe("events", credit=1)
+    reader = amqp.Client(*nodes[0].address).login(name="auditor")
+    reader.channel(1)
+    reader.call(1, "basic.qos", prefetch_count=2)
+    reader.consume(1, "events", arguments={"x-stream-offset": "first"})
+    reader.deliveries(2)
+
+    page = desk.open("queues/%2F/events?tab=stream", "events")
+    cells = page.get_by_role("region", name="stream consumers").locator("td.c-connection, td.c-offset, td.c-lag")
+    expect(cells).to_have_text(["auditor", "1", "3", "indexer", "4", "0"])
+    reader.close()

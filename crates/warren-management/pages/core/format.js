@@ -27,7 +27,8 @@ export function rate(perSecond) {
 /** Formats a rate of change with its sign.
  * @param {number | null | undefined} perSecond */
 export function change(perSecond) {
-  if (!perSecond || Math.abs(perSecond) < 0.05) return "steady";
+  if (perSecond === null || perSecond === undefined) return UNKNOWN;
+  if (Math.abs(perSecond) < 0.05) return "steady";
   return (perSecond > 0 ? "+" : "−") + rate(Math.abs(perSecond));
 }
 

@@ -8,6 +8,8 @@ import { parseResponse } from "./json.js";
 /** A stream that is silent for this long is assumed to be buffered by a proxy. */
 const STREAM_TIMEOUT_MS = 7_000;
 const POLL_INTERVAL_MS = 5_000;
+/** A stream sends something at least every three seconds, so the node is unreachable after this much silence. */
+const SILENCE_MAX_MS = 6_000;
 /** How long to poll before trying a stream again. */
 const STREAM_RETRY_MS = 60_000;
 
@@ -83,6 +85,11 @@ export class Live {
     this.responses = paths.map((path, index) => known.get(path) ?? (reset || resource(path) !== resource(this.#paths[index]) ? undefined : this.responses[index]));
     this.#paths = paths;
     this.#restart();
+  }
+
+  /** Whether the node has stopped responding. The pause between two polls is no silence. */
+  isDisconnected() {
+    return Date.now() - this.lastResponseAt > SILENCE_MAX_MS + (this.isPolling ? POLL_INTERVAL_MS : 0);
   }
 
   /** Fetches the data immediately, for example after a change. */

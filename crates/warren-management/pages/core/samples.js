@@ -26,6 +26,15 @@ const POINTS = 120;
  * @param {string} name */
 const findContainer = (document, name) => [document?.backlog, document?.message_stats, document].find((item) => item && name in item);
 
+/** @typedef {{ sample: number | null, timestamp: number }} Sample */
+
+/** The server omits the times at which a value was unknown. An empty sample keeps the chart from drawing a line there.
+ * @param {Sample[]} samples oldest first
+ * @param {number} stepMs
+ * @returns {Sample[]} */
+const withGaps = (samples, stepMs) =>
+  samples.flatMap((one, index) => (one.timestamp - (samples[index - 1] ?? one).timestamp > stepMs ? [{ sample: null, timestamp: one.timestamp - stepMs }, one] : [one]));
+
 export class Samples {
   /** @type {number[]} */ times = [];
   /** @type {Map<string, (number | null)[]>} */ #values = new Map();
@@ -64,13 +73,12 @@ export class Samples {
     this.times = [];
     this.#values.clear();
     for (const { name } of this.#fields) {
-      /** @type {{ sample: number, timestamp: number }[]} */
-      const samples = [...(findContainer(document, name)?.[`${name}_details`]?.samples ?? [])].reverse();
+      const samples = withGaps([...(findContainer(document, name)?.[`${name}_details`]?.samples ?? [])].reverse(), step * 1000);
       const isRate = this.#rates.has(name);
       const values = samples.map(({ sample, timestamp }, index) => {
         if (!isRate) return sample;
         const before = samples[index - 1];
-        return before ? Math.max(0, ((sample - before.sample) * 1000) / (timestamp - before.timestamp)) : null;
+        return sample !== null && typeof before?.sample === "number" ? Math.max(0, ((sample - before.sample) * 1000) / (timestamp - before.timestamp)) : null;
       });
       if (samples.length > this.times.length) this.times = samples.map(({ timestamp }) => timestamp / 1000);
       this.#values.set(name, values);

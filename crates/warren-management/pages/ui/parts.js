@@ -83,7 +83,13 @@ export function loaded(response, view) {
   if (response instanceof ApiError) {
     return empty(response.status === 404 ? "Not found" : "Request failed", response.message);
   }
-  return view(response);
+  return html`${missingNodes(response)}${view(response)}`;
+}
+
+/** A warning that a list of clients is incomplete. @param {any} response */
+function missingNodes(response) {
+  const nodes = response?.unresponsive_nodes;
+  return nodes ? notice("warn", "Incomplete", `No response from ${nodes.join(", ")}. Any clients there are not listed.`) : nothing;
 }
 
 /** Whether a response shows that its object does not exist, or that the user may not see it.

@@ -30,7 +30,7 @@ export function channels(context) {
       ${head("Channels")}
       <div class="filters">${searchField(context.route.params.get("search") ?? "", "Filter by address or user", (search) => context.set({ search, page: "" }))}</div>
       ${loaded(found, (page) => html`
-        ${table({ label: "channels", columns: channelColumns, rows: page.items, key: ({ name }) => name, params: context.route.params, set: context.set, empty: page.total_count === 0 ? empty("No channels") : empty("No channels match the filter") })}
+        ${table({ label: "channels", columns: channelColumns, rows: page.items, key: ({ name }) => name, params: context.route.params, set: context.set, empty: page.total_count === 0 ? empty(page.unresponsive_nodes ? "No channels on the nodes that responded" : "No channels") : empty("No channels match the filter") })}
         <div class="under">${pager(page, "channel", context.set)}</div>
       `)}
     `,

@@ -7,6 +7,7 @@ import { bytes, count, duration, plural } from "../core/format.js";
 import { path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 import { badge, bar, card, empty, facts, head, loaded, state } from "../ui/parts.js";
+import { unhealthyState } from "./overview.js";
 
 /** @typedef {{ name: string, leader: string | null, members: string[], preferred: string | null, term: number, settled: boolean, lag: Record<string, number> }} Shard */
 
@@ -27,8 +28,9 @@ const drainState = (node) =>
       ? `Draining: ${plural(node.shards_led, "leadership")} left`
       : "Drained";
 
-/** @param {any} node */
-const nodeState = (node) =>
+/** @param {any} node
+ * @param {any[]} nodes */
+const nodeState = (node, nodes) =>
   !node.running
     ? state("bad", "Unreachable")
     : node.duty === "leaving"
@@ -37,7 +39,15 @@ const nodeState = (node) =>
         ? state("calm", drainState(node))
         : node.moving
           ? state("calm", `${plural(node.moving, "replica")} moving`)
-          : state("good", "Running");
+          : (unhealthyState(node, nodes) ?? state("good", "Running"));
+
+/** The progress of a drain or a removal. A replica that no other node can take stays, and is no work left to do.
+ * @param {any} node
+ * @param {number} total */
+function moveProgress({ moving, replicas, duty }, total) {
+  if (moving === 0) return duty === "drained" && replicas > 0 ? html`<p class="note">It keeps ${plural(replicas, "replica")}, which no other node can take.</p>` : nothing;
+  return html`<div class="gauge"><span>Replicas moved</span><b>${count(total - moving)} of ${count(total)}</b>${bar(total - moving, total, { warn: 2, label: "replicas moved" })}</div>`;
+}
 
 /** A long host name may wrap, but the port stays on one line. @param {string} text */
 function address(text) {
@@ -50,7 +60,7 @@ function address(text) {
 export function cluster(context) {
   const [, requested] = context.route.parts;
   const isAdministrator = context.user.tags.includes("administrator");
-  /** Each node's replica count before it was drained, for the progress bar. @type {Map<string, number>} */
+  /** The most replicas that each drained node has had left to move, for the progress bar. @type {Map<string, number>} */
   const before = new Map();
   /** @param {any} node
    * @param {keyof typeof ACTIONS} change */
@@ -65,12 +75,12 @@ export function cluster(context) {
     title: "Cluster",
     watches: () => ["/nodes", "/warren/shards"],
     update: ([nodes]) => {
-      for (const { name, replicas } of Array.isArray(nodes) ? nodes : []) before.set(name, Math.max(before.get(name) ?? 0, replicas));
+      for (const { name, duty, moving } of Array.isArray(nodes) ? nodes : []) before.set(name, duty === "full" ? 0 : Math.max(before.get(name) ?? 0, moving));
     },
     view: ([nodes, shards]) => html`
-      ${head("Cluster", { note: Array.isArray(shards) ? summary(shards) : nothing })}
+      ${head("Cluster", { note: Array.isArray(shards) && Array.isArray(nodes) ? summary(shards, nodes) : nothing })}
       ${loaded(nodes, (/** @type {any[]} */ list) => requested && !list.some(({ name }) => name === requested) ? empty("Not found", `The cluster has no node ${requested}.`) : html`<div class="nodes">${(requested ? list.filter(({ name }) => name === requested) : list).map((node) => card(node.name, html`
-        ${node.duty === "full" ? nothing : html`<div class="gauge"><span>Replicas moved</span><b>${count((before.get(node.name) ?? 0) - node.replicas)} of ${count(before.get(node.name) ?? 0)}</b>${bar((before.get(node.name) ?? 0) - node.replicas, before.get(node.name) ?? 0, { warn: 2, label: "replicas moved" })}</div>`}
+        ${node.duty === "full" ? nothing : moveProgress(node, before.get(node.name) ?? 0)}
         ${facts([
           ["Shard leaders", count(node.shards_led)],
           ["Replicas", count(node.replicas)],
@@ -82,16 +92,18 @@ export function cluster(context) {
         ${isAdministrator
           ? html`<div class="tools">${(node.duty === "full" ? /** @type {const} */ (["drain", "replace", "remove"]) : /** @type {const} */ (["undrain", "remove"])).map((change) => html`<button class=${change === "remove" ? "danger" : ""} @click=${() => confirmAction(node, change)}>${ACTIONS[change][0]} …</button>`)}</div>`
           : nothing}
-      `, { tools: nodeState(node), kind: "node" }))}</div>`)}
+      `, { tools: nodeState(node, list), kind: "node" }))}</div>`)}
       ${card("Shards", loaded(shards, (/** @type {Shard[]} */ list) => grid(list, Array.isArray(nodes) ? nodes : [])), { note: "each shard is a Raft group that stores many queues" })}
       <p class="legend"><span class="replica leader"></span> leader <span class="replica"></span> follower <span class="replica behind"></span> lagging <span class="replica gone"></span> unreachable</p>
     `,
   };
 }
 
-/** @param {Shard[]} shards */
-function summary(shards) {
-  const leaderless = shards.filter(({ leader }) => leader === null).length;
+/** @param {Shard[]} shards
+ * @param {any[]} nodes */
+function summary(shards, nodes) {
+  // A failed leader stays listed until its successor is elected.
+  const leaderless = shards.filter(({ leader }) => !nodes.some(({ name, running }) => running && name === leader)).length;
   const moving = shards.filter(({ settled }) => !settled).length;
   if (leaderless) return state("bad", `${plural(leaderless, "shard")} without a leader: an election is in progress, or a majority of replicas is unavailable`);
   if (moving) return state("calm", `${plural(moving, "shard")} moving`);
@@ -114,7 +126,7 @@ function grid(shards, nodes) {
           ${names.map((name) => {
             if (!shard.members.includes(name)) return html`<td></td>`;
             const lag = shard.lag[name] ?? 0;
-            const [kind, label] = shard.leader === name ? ["leader", "leader"] : isDown(name) ? ["gone", "unreachable"] : lag > LAG_THRESHOLD ? ["behind", `${count(lag)} entries behind`] : ["", "follower"];
+            const [kind, label] = isDown(name) ? ["gone", "unreachable"] : shard.leader === name ? ["leader", "leader"] : shard.leader === null ? ["behind", "no leader"] : lag > LAG_THRESHOLD ? ["behind", `${count(lag)} entries behind`] : ["", "follower"];
             return html`<td><span class="replica ${kind}" role="img" aria-label=${label} title=${label}></span>${lag > LAG_THRESHOLD ? html`<small>${count(lag)}</small>` : nothing}</td>`;
           })}
           <td class="number wide">${count(shard.term)}</td>

@@ -72,7 +72,7 @@ export function connections(context) {
         <div class="filters">${searchField(context.route.params.get("search") ?? "", "Filter by name, user or address", (search) => context.set({ search, page: "" }))}${chooser}</div>
         ${selected.size > 0 ? html`<div class="selection-bar" role="status"><b>${plural(selected.size, "connection")} selected</b><button data-write class="danger" @click=${close}>Force close …</button></div>` : nothing}
         ${loaded(found, (page) => html`
-          ${table({ label: "connections", columns, rows: page.items, key: ({ name }) => name, params: context.route.params, set: context.set, selected: page.items.every((/** @type {any} */ item) => mayClose(context.user, item)) ? selected : undefined, onSelect: context.refresh, empty: page.total_count === 0 ? empty("No connections", "Clients can connect to any node of the cluster.") : empty("No connections match the filter") })}
+          ${table({ label: "connections", columns, rows: page.items, key: ({ name }) => name, params: context.route.params, set: context.set, selected: page.items.every((/** @type {any} */ item) => mayClose(context.user, item)) ? selected : undefined, onSelect: context.refresh, empty: page.total_count === 0 ? empty(page.unresponsive_nodes ? "No connections on the nodes that responded" : "No connections", "Clients can connect to any node of the cluster.") : empty("No connections match the filter") })}
           <div class="under">${pager(page, "connection", context.set)}</div>
         `)}
       `;

@@ -56,7 +56,7 @@ export function consumers(context) {
       ${head("Consumers")}
       <div class="filters">${searchField(context.route.params.get("search") ?? "", "Filter by queue, tag or connection", (search) => context.set({ search, page: "" }))}</div>
       ${loaded(found, (page) => html`
-        ${table({ label: "consumers", columns: consumerColumns, rows: page.items, key: consumerKey, params: context.route.params, set: context.set, empty: page.total_count === 0 ? empty("No consumers") : empty("No consumers match the filter") })}
+        ${table({ label: "consumers", columns: consumerColumns, rows: page.items, key: consumerKey, params: context.route.params, set: context.set, empty: page.total_count === 0 ? empty(page.unresponsive_nodes ? "No consumers on the nodes that responded" : "No consumers") : empty("No consumers match the filter") })}
         <div class="under">${pager(page, "consumer", context.set)}</div>
       `)}
     `,

@@ -3,6 +3,7 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { bytes, change, count, duration, rate, plural } from "../core/format.js";
+import { isMajorityLost } from "../core/majority.js";
 import { isReadOnly } from "../core/role.js";
 import { href } from "../core/route.js";
 import { RANGES, Samples } from "../core/samples.js";
@@ -68,20 +69,20 @@ export function overview(context) {
           ${card("Message rates", html`<warren-plot .plot=${samples.plot(RATES, rate)}></warren-plot>`)}
         </div>
         ${isReadOnly() ? nothing : html`<div class="columns">
-          ${card("Growing queues", queueList(growing, ({ messages, messages_details }) => html`${count(messages)} <span class="grows">${change(messages_details?.rate)}</span>`, "No queues are growing"), {
+          ${card("Growing queues", queueList(growing, ({ messages, messages_details }) => html`${count(messages)} <span class="grows">${change(messages_details?.rate)}</span>`, noneOrUnknown(backlog, "No queues are growing")), {
             tools: html`<a href=${href(["queues"], { only: "grows", sort: "messages_details.rate", sort_reverse: "true" })}>View all</a>`,
           })}
-          ${card("Backlogs without consumers", queueList(waiting, ({ messages_ready }) => html`${plural(messages_ready, "message")}`, "All queues with messages have consumers"), {
+          ${card("Backlogs without consumers", queueList(waiting, ({ messages_ready }) => html`${plural(messages_ready, "message")}`, noneOrUnknown(backlog, "All queues with messages have consumers")), {
             tools: html`<a href=${href(["queues"], { only: "unconsumed", sort: "messages_ready", sort_reverse: "true" })}>View all</a>`,
           })}
         </div>`}
-        ${isMonitor ? loaded(nodes, (list) => html`<div class="nodes">${sorted(list).map(nodeCard)}</div>`) : nothing}
+        ${isMonitor ? loaded(nodes, (list) => html`<div class="nodes">${sorted(list).map((node) => nodeCard(node, list))}</div>`) : nothing}
         ${card("Churn statistics", facts([
-          ["Connections created", rate(churn.connection_created_details.rate)],
-          ["Connections closed", rate(churn.connection_closed_details.rate)],
-          ["Channels created", rate(churn.channel_created_details.rate)],
-          ["Queues created", rate(churn.queue_created_details.rate)],
-          ["Queues deleted", rate(churn.queue_deleted_details.rate)],
+          ["Connections created", rate(churn?.connection_created_details.rate)],
+          ["Connections closed", rate(churn?.connection_closed_details.rate)],
+          ["Channels created", rate(churn?.channel_created_details.rate)],
+          ["Queues created", rate(churn?.queue_created_details.rate)],
+          ["Queues deleted", rate(churn?.queue_deleted_details.rate)],
         ]), { note: "high churn often means that a client opens a connection or channel for each message" })}
       `)}
     `,
@@ -93,11 +94,17 @@ export function overview(context) {
  * @param {any} stored */
 function backlogNote(backlog, stored) {
   if (!backlog) return nothing;
+  if (backlog.messages === undefined) return html`<p class="note">The totals are unknown, because some queues do not respond.</p>`;
   const retrying = backlog.messages - backlog.messages_ready - backlog.messages_unacknowledged;
   const retained = stored.messages - backlog.messages;
   return html`${retrying > 0 ? html`<p class="note">Also queued: ${plural(retrying, "message")} waiting for a retry.</p>` : nothing}
     ${retained > 0 ? html`<p class="note">Not counted: ${plural(retained, "message")} kept in streams.</p>` : nothing}`;
 }
+
+/** An empty list of queues is good news only if all queues have responded.
+ * @param {any} backlog
+ * @param {string} none */
+const noneOrUnknown = (backlog, none) => (backlog?.messages === undefined ? "Unknown: some queues do not respond" : none);
 
 /** @param {any} found
  * @param {(queue: any) => unknown} describe
@@ -114,9 +121,19 @@ const queueList = (found, describe, none) =>
 /** @type {Record<string, string>} */
 const HEALTH_ISSUE_LABELS = { low_disk: "Low disk space", low_memory: "Low memory", slow_disk: "Slow disk", slow_node: "Slow to respond", cut_off: "Partitioned", halted_shard: "Halted shard", reverted_disk: "Reverted disk", diverged: "Diverged", corrupt_store: "Corrupt store", clock_skew: "Clock skew", split_cluster: "Split cluster", missing_members: "Members missing" };
 
-/** @param {any} node */
-function nodeCard(node) {
-  const severity = !node.running ? state("bad", "Unreachable") : node.troubles.length > 0 ? state("bad", HEALTH_ISSUE_LABELS[node.troubles[0].kind] ?? "Unhealthy") : node.being_drained ? state("calm", node.duty) : state("good", "Running");
+/** The state of a reachable node that must not look healthy, or `null`.
+ * @param {any} node
+ * @param {any[]} nodes */
+export function unhealthyState(node, nodes) {
+  if (isMajorityLost(nodes)) return state("bad", "No majority");
+  if (node.troubles.length > 0) return state("bad", HEALTH_ISSUE_LABELS[node.troubles[0].kind] ?? "Unhealthy");
+  return node.uptime > 0 ? null : state("warn", "Not responding");
+}
+
+/** @param {any} node
+ * @param {any[]} nodes */
+function nodeCard(node, nodes) {
+  const severity = !node.running ? state("bad", "Unreachable") : (unhealthyState(node, nodes) ?? (node.being_drained ? state("calm", node.duty) : state("good", "Running")));
   const known = node.running && node.uptime > 0;
   const used = node.disk_free_limit && node.disk_free ? node.disk_free_limit / node.disk_free : 0;
   return card(node.name, known

@@ -131,7 +131,7 @@ export function queue(context) {
     if (tab() === "scheduled") return scheduled.view(queue);
     scheduled.invalidate();
     if (tab() === "groups") return groups.view(queue, responses[0]);
-    return tab() === "stream" ? streamTab(responses) : overview(queue, responses);
+    return tab() === "stream" ? streamTab(queue, responses) : overview(queue, responses);
   };
   /** A history outlasts its queue. @param {unknown} queue */
   const showsDeletedQueue = (queue) => tab() === "history" && queue instanceof ApiError && queue.status === 404;
@@ -187,7 +187,7 @@ export function queue(context) {
         columns: consumerColumns.filter(({ key }) => key !== "queue"),
         rows: queue.consumer_details ?? [],
         key: consumerKey,
-        empty: empty("No consumers"),
+        empty: empty(queue.unresponsive_nodes ? "Consumers unknown" : "No consumers"),
       }))}
     `;
   }

@@ -63,7 +63,7 @@ export class Scheduled {
       : html`<div class="loading" role="status" aria-label="loading"></div>`;
     return html`
       <div class="filters">
-        <p class="note">Delayed messages: ${count(queue.messages_delayed ?? 0)}. This includes those that are waiting for a retry, which the Messages tab shows.</p>
+        <p class="note">Delayed messages: ${count(queue.messages_delayed)}. This includes those that are waiting for a retry, which the Messages tab shows.</p>
         <div class="tools"><button ?disabled=${this.#isBusy} @click=${() => this.#load()}>Refresh</button></div>
       </div>
       ${this.#failed ? html`<p class="failed" role="alert">${this.#failed}</p>` : nothing}

@@ -40,7 +40,7 @@ const offset = (value) => value?.toLocaleString("en") ?? UNKNOWN;
 /** @type {Column[]} */
 const ENDPOINT_COLUMNS = [
   { key: "stream", label: "Stream", cell: ({ queue }) => html`<a href=${href(["queues", queue.vhost, queue.name])}><b>${queue.name}</b></a>` },
-  { key: "connection", label: "Connection", cell: ({ connection_details: { name, peer_host, peer_port } }) => html`<a href=${href(["connections", name])} title=${name}><b>${peer_host}:${peer_port}</b></a>` },
+  { key: "connection", label: "Connection", cell: ({ connection_details: { name, user_provided_name, peer_host, peer_port } }) => html`<a href=${href(["connections", name])} title=${name}><b>${user_provided_name || `${peer_host}:${peer_port}`}</b></a>` },
 ];
 
 /** @type {Column[]} */
@@ -61,12 +61,37 @@ const CONSUMER_COLUMNS = [
   { key: "properties", label: "Properties", wide: true, cell: ({ properties }) => pairs(properties) },
   { key: "credits", label: "Credits", number: true, wide: true, cell: ({ credits }) => count(credits) },
   { key: "consumed", label: "Consumed", number: true, wide: true, cell: ({ consumed }) => count(consumed) },
-  { key: "offset", label: "Offset", number: true, cell: (consumer) => offset(consumer.consumed > 0 ? consumer.offset : null) },
+  { key: "offset", label: "Offset", number: true, cell: (consumer) => offset(consumer.consumed === 0 ? null : consumer.offset) },
   { key: "lag", label: "Lag", number: true, cell: ({ active, offset_lag }) => count(active ? offset_lag : null) },
 ];
 
-/** @param {any[]} responses to `streamPaths` */
-export const streamTab = ([status, publishers, consumers, tracking]) => html`
+/** The number of messages after an offset. Those that retention has removed can no longer be consumed, so they do not count.
+ * @param {number | undefined} reached
+ * @param {any} status */
+const lagAfter = (reached, status) => (reached !== undefined && typeof status?.last_offset === "number" ? Math.max(status.last_offset - Math.max(reached, status.first_offset - 1), 0) : null);
+
+/** Adds the consumers of other protocols to a page of stream protocol consumers.
+ * @param {any} page
+ * @param {any} queue
+ * @param {any} status */
+function withOtherProtocols(page, queue, status) {
+  if (!page?.items) return page;
+  const others = /** @type {any[]} */ (queue.consumer_details ?? [])
+    .filter(({ consumer_tag, messages_unacknowledged }) => messages_unacknowledged !== undefined || !consumer_tag.startsWith("stream.subid-"))
+    .map(({ channel_details: channel, consumer_tag, arguments: properties, ...consumer }) => ({
+      ...consumer,
+      connection_details: { ...channel, name: channel.connection_name },
+      subscription_id: channel.number ? `${consumer_tag} (${channel.number})` : consumer_tag,
+      properties,
+      offset_lag: lagAfter(consumer.offset, status),
+    }));
+  const items = [...page.items, ...others].sort((one, other) => (other.offset_lag ?? 0) - (one.offset_lag ?? 0));
+  return { items: items.slice(0, MAX_ROWS), total_count: page.total_count + others.length };
+}
+
+/** @param {any} queue
+ * @param {any[]} responses to `streamPaths` */
+export const streamTab = (queue, [status, publishers, consumers, tracking]) => html`
   ${loaded(status, () => facts([
     ["First offset", offset(status.first_offset)],
     ["Last offset", offset(status.last_offset)],
@@ -74,7 +99,7 @@ export const streamTab = ([status, publishers, consumers, tracking]) => html`
     ["Size", bytes(status.bytes)],
     ["Segment files", count(status.segments)],
   ]))}
-  ${consumersCard(consumers, "stream")}
+  ${consumersCard(withOtherProtocols(consumers, queue, status), "stream")}
   ${storedOffsetsCard(tracking, status)}
   ${publishersCard(publishers, "stream")}
 `;
@@ -98,7 +123,7 @@ function clientsCard(kind, columns, id, response, subject) {
     columns: columns.filter(({ key }) => key !== subject),
     rows: items,
     key: (item) => `${item.connection_details.name} ${item[id]}`,
-    empty: empty(`No stream protocol ${kind}`),
+    empty: empty(kind === "consumers" ? "No consumers" : "No stream protocol publishers"),
   })}${truncationNote(total_count)}`);
   return card(`Stream ${kind}`, content);
 }
@@ -107,13 +132,11 @@ function clientsCard(kind, columns, id, response, subject) {
  * @param {any} status */
 function storedOffsetsCard(tracking, status) {
   if (tracking instanceof ApiError && tracking.status === 401) return card("Stored offsets", empty("No access", "Stored offsets require read permission on the stream."));
-  // Messages that retention has removed can no longer be consumed, so they do not count.
-  const lag = (/** @type {number} */ stored) => (typeof status?.last_offset === "number" ? Math.max(status.last_offset - Math.max(stored, status.first_offset - 1), 0) : null);
   /** @type {Column[]} */
   const columns = [
     { key: "consumer", label: "Consumer name", cell: ([name]) => html`<code>${name}</code>` },
     { key: "offset", label: "Offset", number: true, cell: ([, stored]) => offset(stored) },
-    { key: "lag", label: "Lag", number: true, cell: ([, stored]) => count(lag(stored)) },
+    { key: "lag", label: "Lag", number: true, cell: ([, stored]) => count(lagAfter(stored, status)) },
   ];
   return card("Stored offsets", loaded(tracking, ({ offsets }) => {
     const rows = Object.entries(offsets);

@@ -37,7 +37,7 @@ export function vhosts(context) {
     const queues = await get(`/warren/queues?page=1&page_size=1&vhost=${encodeURIComponent(name)}`).catch(() => null);
     const succeeded = await openDialog({
       title: `Delete virtual host ${name}?`,
-      body: html`<p class="effect">This permanently deletes ${queues ? plural(queues.filtered_count, "queue") : "its queues"} with ${plural(messages ?? 0, "message")}, and all its exchanges, policies and permissions. Its connections are closed.</p>`,
+      body: html`<p class="effect">This permanently deletes ${queues ? plural(queues.filtered_count, "queue") : "its queues"} with ${messages === undefined ? "an unknown number of messages" : plural(messages, "message")}, and all its exchanges, policies and permissions. Its connections are closed.</p>`,
       action: "Delete virtual host",
       danger: true,
       confirmation: name,

@@ -120,7 +120,8 @@ impl QueueStats {
     /// Returns whether more messages arrive than leave. The threshold ignores small fluctuations. A delay queue is meant to
     /// fill until its first messages expire.
     pub(super) fn is_filling(&self) -> bool {
-        !self.is_delay_queue && self.growth > 0.1 * self.publish
+        let threshold = if self.publish > 0.0 { 0.1 * self.publish } else { 0.05 };
+        !self.is_delay_queue && self.growth > threshold
     }
 
     /// Returns whether consumers are falling behind.
