@@ -8,6 +8,7 @@ from kit.http import http
 from kit.wait import eventually
 from playwright.sync_api import expect
 
+UNKNOWN = "\N{EN DASH}"
 # Records every text of the health summary, so that a brief state is not missed.
 WATCH_HEALTH = """() => {
     const aside = document.querySelector("aside");
@@ -45,8 +46,8 @@ def test_without_a_majority_figures_are_unknown_and_log_out_works(nodes, window)
     main = page.locator("main")
     expect(main).to_contain_text("The totals are unknown")
     expect(main.get_by_text("Unknown: some queues do not respond")).to_have_count(2)
-    expect(main.locator(".totals b")).to_have_text(["1", "7", "–", "–", "–"])
-    expect(main.locator("warren-plot b")).to_have_text(["–"] * 5)
+    expect(main.locator(".totals b")).to_have_text(["1", "7", UNKNOWN, UNKNOWN, UNKNOWN])
+    expect(main.locator("warren-plot b")).to_have_text([UNKNOWN] * 5)
     expect(main.locator(".node").filter(has_text="No majority")).to_have_count(1)
     expect(page.locator(".state.good")).to_have_count(0)
     # Longer than the silence after which the page reports a lost connection.

@@ -56,6 +56,8 @@ def test_consumers_of_all_protocols_are_listed_by_name_with_their_lag(desk, node
     reader.deliveries(2)
 
     page = desk.open("queues/%2F/events?tab=stream", "events")
-    cells = page.get_by_role("region", name="stream consumers").locator("td.c-connection, td.c-offset, td.c-lag")
+    cells = page.get_by_role("region", name="stream consumers").locator(
+        "td.c-connection, td.c-offset, td.c-lag"
+    )
     expect(cells).to_have_text(["auditor", "1", "3", "indexer", "4", "0"])
     reader.close()

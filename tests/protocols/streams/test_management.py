@@ -121,7 +121,9 @@ def test_stream_consumers_count_as_consumers(api, busy, vhost):
 @pytest.mark.warren_only("the search is an extension")
 def test_the_overview_and_the_search_count_stream_consumers(busy, manager, nodes):
     _, request = manager(nodes[0])
-    eventually(lambda: request("GET", "/overview")[1]["object_totals"].get("consumers") == 3, "3 in the overview")
+    eventually(
+        lambda: request("GET", "/overview")[1]["object_totals"].get("consumers") == 3, "3 in the overview"
+    )
     eventually(
         lambda: request("GET", "/warren/queues")[1]["items"][0].get("consumers") == 3, "3 in the search"
     )
