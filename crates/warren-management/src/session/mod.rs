@@ -317,9 +317,7 @@ impl Sessions {
             }
             // Otherwise every request with this cookie would replay the password, and could lock the account.
             Err(LoginError::Refused(_)) if credentials.name.is_some() => {
-                if self.store.remove(admin, &parameter_name(token)).await.is_err() {
-                    tracing::debug!("failed to remove a session whose password was refused");
-                }
+                self.store.remove(admin, &parameter_name(token)).await;
                 return Err(ApiError::NoCredentials);
             }
             Err(_) => return Err(ApiError::NoCredentials),
