@@ -31,6 +31,7 @@ mod records;
 mod remote_queue;
 mod runner;
 mod shovel;
+mod sources;
 mod status;
 mod stream_client;
 

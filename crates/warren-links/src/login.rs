@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use warren_broker::Principal;
 use warren_broker::access::{Delegation, Grant, Names};
-use warren_broker::admin::{Operator, Pattern, PermissionInfo};
+use warren_broker::admin::{Operator, PermissionInfo};
 use warren_broker::audit::{Protocol, Requester};
 use warren_broker::auth::{ClientAddress, Permission, ResourceKind};
 use warren_broker::interfaces::links::{Need, Owner, external_name};
@@ -56,23 +56,13 @@ impl LocalEnd {
         else {
             return Ok(());
         };
-        let missing = self.needs.iter().find(|need| need.is_required && is_refused(&granted, &need.grant));
+        let missing = self.needs.iter().find(|need| need.is_refused_by(&granted));
         missing.map_or(Ok(()), |need| Err(need.refusal(user.name())))
     }
 }
 
 fn permissions(admin: &Operator, user: &str, vhost: &str) -> Option<PermissionInfo> {
     admin.permissions().into_iter().find(|one| one.user == user && one.vhost == vhost)
-}
-
-fn is_refused(granted: &PermissionInfo, wanted: &Grant) -> bool {
-    let (Names::Exact(name), None) = (&wanted.names, &wanted.routing_keys) else { return false };
-    let pattern = match wanted.permission {
-        Permission::Configure => &granted.configure,
-        Permission::Write => &granted.write,
-        Permission::Read => &granted.read,
-    };
-    !Pattern::compile(pattern).is_ok_and(|pattern| pattern.matches(name))
 }
 
 /// Returns whether a link logs in with its local URI's credentials like any client, so that its permissions are not

@@ -7,7 +7,9 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use warren_api::{Migration, QueueCheck};
 use warren_broker::admin::{AdminError, Operator, ParameterRecord};
-use warren_broker::interfaces::links::{LinkAdmin, MigrationChange, Need, Owner, Owners, QueueToMigrate};
+use warren_broker::interfaces::links::{
+    DefinedLink, LinkAdmin, MigrationChange, Need, Owner, Owners, QueueToMigrate,
+};
 use warren_types::Feature;
 
 use crate::cluster::is_enabled;
@@ -50,6 +52,10 @@ impl LinkAdmin for LinkOperations {
             .into_iter()
             .flat_map(|end| end.needs)
             .collect()
+    }
+
+    fn defined_by(&self, admin: &Operator, component: &str, vhost: &str, name: &str) -> Vec<DefinedLink> {
+        crate::sources::defined_by(admin, component, vhost, name)
     }
 
     fn validate_definition(&self, component: &str, name: &str, value: &Value) -> Vec<String> {

@@ -268,7 +268,8 @@ impl Call<'_> {
         let requester = peer.requester(&caller.name);
         let actor = Actor::new(&requester);
         let change = PendingChange::begin(admin, route, params, head, || actor.origin());
-        let result = actor.perform(handler(&request, params, &head.headers)).await;
+        let result =
+            actor.perform(request.run_unless_existing((route, handler), params, &head.headers)).await;
         let (is_audited, changes_definitions) = match route.effect {
             Effect::Read | Effect::AuditedData => (!request.details.is_empty(), false),
             Effect::Data | Effect::AuditedRead => (false, false),

@@ -55,6 +55,7 @@ const FILES: &[File] = files! {
     "index.html"
     "style.css"
     "theme.js"
+    "ui/bulk.js"
     "ui/dialog.js"
     "ui/finder.js"
     "ui/parts.js"

@@ -124,7 +124,7 @@ def test_an_action_is_not_resumed_after_a_login(window, nodes, next_user):
         ask(nodes[1], "DELETE", "/session", headers=OWN, cookie=f"{cookie['name']}={cookie['value']}")
         route.continue_()
 
-    page.route("**/api/vhosts/doomed", end_session)
+    page.route("**/api/vhosts/doomed?*", end_session)
     page.get_by_role("button", name="Delete virtual host").click()
     expect(page.get_by_label("Username")).to_be_visible()
     for key in ["Escape", "Escape"] + ["Tab"] * 8:

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use warren_catalogue::Feature;
-use warren_proto::catalogue::{Applied, Command, Precondition};
+use warren_proto::catalogue::{Applied, Command, ParameterRecord, Precondition};
 use warren_types::{AmqpError, ReplyCode};
 
 use super::Cluster;
@@ -37,6 +37,16 @@ async fn pending() -> Option<OwnedMutexGuard<Pins>> {
     (!pins.preconditions.is_empty()).then_some(pins)
 }
 
+/// Whether a command writes one of the cluster's own records, such as a link's owner. These precede the command that
+/// changes a definition, which still needs the preconditions.
+fn is_internal_record(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::SetParameter(ParameterRecord { vhost: None, name, .. })
+            | Command::ClearParameter { vhost: None, name, .. } if name.starts_with("internal")
+    )
+}
+
 impl Cluster {
     /// Proposes a command with its own preconditions and those of the running change.
     pub(crate) async fn propose_if(
@@ -61,16 +71,17 @@ impl Cluster {
             }
             catalogue.conditional(preconditions, command)?
         };
+        let uses_up_pins = !is_internal_record(command.split().1);
         let outcome = self.propose(command).await;
         if let Some(pins) = pins.as_deref_mut() {
             match &outcome {
-                Ok(_) => pins.preconditions.clear(),
+                Ok(_) if uses_up_pins => pins.preconditions.clear(),
                 Err(error) if error.code == ReplyCode::PreconditionFailed => {
                     // This node may not have applied the change that made the command fail.
                     self.linearize().await?;
                     pins.failure = self.catalogue().read().check_preconditions(&pins.preconditions).err();
                 }
-                Err(_) => {}
+                Ok(_) | Err(_) => {}
             }
         }
         outcome

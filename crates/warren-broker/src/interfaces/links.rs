@@ -9,7 +9,7 @@ use warren_auth::Permission;
 use warren_types::{AMQPValue, FieldTable, QueueSettings};
 
 use crate::access::{Delegation, Grant, Names};
-use crate::operator::admin::{AdminError, Operator, ParameterRecord, UserInfo};
+use crate::operator::admin::{AdminError, Operator, ParameterRecord, Pattern, PermissionInfo, UserInfo};
 
 /// The runtime parameter component for shovels.
 pub const SHOVEL: &str = "shovel";
@@ -106,6 +106,18 @@ pub struct Need {
 }
 
 impl Need {
+    /// Whether a link is known not to run with an internal user's permissions in the need's virtual host.
+    #[must_use]
+    pub fn is_refused_by(&self, granted: &PermissionInfo) -> bool {
+        let (Names::Exact(name), None) = (&self.grant.names, &self.grant.routing_keys) else { return false };
+        let pattern = match self.grant.permission {
+            Permission::Configure => &granted.configure,
+            Permission::Write => &granted.write,
+            Permission::Read => &granted.read,
+        };
+        self.is_required && !Pattern::compile(pattern).is_ok_and(|pattern| pattern.matches(name))
+    }
+
     /// Returns the error message for a user who lacks the permission, in the style of RabbitMQ's.
     #[must_use]
     pub fn refusal(&self, user: &str) -> String {
@@ -130,6 +142,24 @@ impl Need {
     }
 }
 
+/// A shovel or a federation link, as a plan describes it.
+#[derive(Clone, Debug)]
+pub struct DefinedLink {
+    /// A noun phrase that identifies the link.
+    pub description: String,
+    /// The queues in which messages wait for the link. They keep their messages when the link ends.
+    pub sources: Vec<SourceQueue>,
+}
+
+/// A queue that a link reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceQueue {
+    /// The queue's name.
+    pub name: String,
+    /// The queue's virtual host, unless the queue is on another broker.
+    pub local_vhost: Option<String>,
+}
+
 /// The operations on links. They work on any node, whichever node runs the link.
 #[async_trait::async_trait]
 pub trait LinkAdmin: Send + Sync {
@@ -145,6 +175,9 @@ pub trait LinkAdmin: Send + Sync {
 
     /// Returns the permissions that a valid parameter's links need from their owner.
     fn needs(&self, admin: &Operator, component: &str, vhost: &str, value: &Value) -> Vec<Need>;
+
+    /// Returns the links that exist only because of a parameter.
+    fn defined_by(&self, admin: &Operator, component: &str, vhost: &str, name: &str) -> Vec<DefinedLink>;
 
     /// Validates a parameter's value, and returns all errors with RabbitMQ's texts.
     fn validate_definition(&self, component: &str, name: &str, value: &Value) -> Vec<String>;

@@ -5,6 +5,7 @@ use warren_catalogue::Duty;
 use warren_proto::catalogue::{Command, NodeState};
 use warren_types::{AmqpError, NodeId, ReplyCode};
 
+use super::Operator;
 use super::admin::{AdminError, NodeChange};
 use crate::context::Broker;
 use crate::limits::troubles::conditions_of;
@@ -19,7 +20,7 @@ fn precondition_failed(text: String) -> AdminError {
 /// Returns [`AdminError::NotFound`] if no node has this name or ID, or [`AdminError::Refused`] with the
 /// reason if the change is not possible.
 pub(crate) async fn change_node(broker: &Broker, name: &str, change: NodeChange) -> Result<(), AdminError> {
-    let node = find(broker, name)?;
+    let node = check(broker, name, change)?;
     let not_applied = |reason: String| {
         precondition_failed(format!("failed to change the maintenance mode of '{name}': {reason}"))
     };
@@ -36,7 +37,31 @@ pub(crate) async fn change_node(broker: &Broker, name: &str, change: NodeChange)
         }
         NodeChange::Remove | NodeChange::Replace => Duty::Leaving,
     };
-    if duty == Duty::Leaving
+    broker.change(Command::SetDuty { node, duty }).await?;
+    Ok(())
+}
+
+impl Operator {
+    /// Returns the node that a change applies to, and changes nothing.
+    ///
+    /// # Errors
+    /// Returns the error with which [`Self::change_node`] would refuse the change.
+    pub fn check_node_change(&self, name: &str, change: NodeChange) -> Result<NodeId, AdminError> {
+        let node = check(&self.broker, name, change)?;
+        let duty = match change {
+            NodeChange::Drain => Duty::Drained,
+            NodeChange::Remove | NodeChange::Replace => Duty::Leaving,
+            NodeChange::Maintenance | NodeChange::Undrain => return Ok(node),
+        };
+        let draft = self.broker.catalogue().read().draft_for(&[]);
+        draft.open().rehearse(&Command::SetDuty { node, duty })?;
+        Ok(node)
+    }
+}
+
+fn check(broker: &Broker, name: &str, change: NodeChange) -> Result<NodeId, AdminError> {
+    let node = find(broker, name)?;
+    if matches!(change, NodeChange::Remove | NodeChange::Replace)
         && let Some(hazard) = broker.raft().removal_hazard(node)
     {
         return Err(precondition_failed(hazard));
@@ -44,8 +69,7 @@ pub(crate) async fn change_node(broker: &Broker, name: &str, change: NodeChange)
     if change == NodeChange::Replace {
         check_replacement_exists(broker, node)?;
     }
-    broker.change(Command::SetDuty { node, duty }).await?;
-    Ok(())
+    Ok(node)
 }
 
 /// Adds shards until the cluster has `total`.

@@ -201,6 +201,17 @@ impl CatalogueReader {
         }
     }
 
+    /// Lists the queues of a virtual host that have a dead letter exchange, each with that exchange and its routing key.
+    pub fn dead_letter_routes(&self, vhost: &str) -> Vec<(String, String, Option<String>)> {
+        let queues = self.queue_specs(Some(vhost)).into_iter();
+        let routes = queues.filter(|spec| self.has_dead_letter_exchange(spec.id)).filter_map(|spec| {
+            let settings = self.broker.catalogue().read().queue_settings(&spec);
+            let key = settings.dead_letter_routing_key.as_deref().map(str::to_owned);
+            Some((spec.name.to_string(), settings.dead_letter_exchange.as_deref()?.to_owned(), key))
+        });
+        routes.collect()
+    }
+
     /// Returns the persistent MQTT sessions that have been offline for so long that they seem abandoned, the longest first.
     pub fn abandoned_sessions(&self) -> Vec<OfflineSession> {
         let now = self.broker.majority_time();

@@ -182,6 +182,17 @@ impl Api {
         self.change(WriteMethod::Put, path, &to_json(request)?)
     }
 
+    /// Like [`Self::put`], but returns false and changes nothing if the object exists.
+    pub(crate) fn add(&self, path: &str, request: &impl Serialize) -> Result<bool, Failure> {
+        let response =
+            self.send("PUT", path, &[("if-none-match", "*")], Some(&to_json(request)?.to_string()))?;
+        // Release 0.4.0 ignores the header, and responds with 204 to a PUT of an existing object.
+        if matches!(response.status, 204 | 412) {
+            return Ok(false);
+        }
+        response.into_body(path).map(|_| true)
+    }
+
     pub(crate) fn post<T: DeserializeOwned>(
         &self,
         path: &str,

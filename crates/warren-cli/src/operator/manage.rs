@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use warren_api::{PermissionRequest, PolicyRequest, User, UserRequest, VhostRequest};
 use warren_types::text;
 
-use super::api::{Failure, WriteMethod, encode};
+use super::api::{Api, Failure, WriteMethod, encode};
+use super::plan::{self, Consent};
 use super::preview::DryRun;
 use super::settings::{VhostSettings, set_vhost};
 use super::table::{Table, field};
@@ -206,17 +207,16 @@ pub(crate) fn users(command: &Users) -> Result<(), Failure> {
         Users::List(connection) => passwords::list_users(connection),
         Users::Add { name, tags, password_file, connection } => {
             let api = connection.api()?;
+            let exists = || Failure::Failed(format!("user '{name}' already exists; use `warren users set`"));
+            // This spares the operator the password, and protects the user on a node of release 0.4.0.
             match api.get(&path(name)) {
-                Ok(_) => {
-                    return Err(Failure::Failed(format!(
-                        "user '{name}' already exists; use `warren users set`"
-                    )));
-                }
+                Ok(_) => return Err(exists()),
                 Err(Failure::NotFound { .. }) => {}
                 Err(failure) => return Err(failure),
             }
             let password = Some(read_password(password_file.as_deref().unwrap_or(Path::new("-")))?);
-            api.put(&path(name), &UserRequest { tags: split_tags(tags), password, ..UserRequest::default() })
+            let request = UserRequest { tags: split_tags(tags), password, ..UserRequest::default() };
+            api.add(&path(name), &request)?.then_some(()).ok_or_else(exists)
         }
         Users::Set { name, tags, password_file, keep_old, connection } => {
             let (api, mut password_file) = (connection.api()?, password_file.as_deref());
@@ -236,7 +236,7 @@ pub(crate) fn users(command: &Users) -> Result<(), Failure> {
                 password_hash: password_file.is_none().then_some(user.password_hash),
                 ..UserRequest::default()
             };
-            api.put(&path(name), &request)
+            set(&api, &path(name), &request)
         }
         Users::Delete { name, connection } => delete(connection, &path(name)),
     }
@@ -257,7 +257,11 @@ pub(crate) fn vhosts(command: &Vhosts) -> Result<(), Failure> {
         ),
         Vhosts::Set(settings) => set_vhost(settings),
         Vhosts::Add { name, connection } => {
-            connection.api()?.put(&format!("/api/vhosts/{}", encode(name)), &VhostRequest::default())
+            // Setup scripts run this command repeatedly, so an existing virtual host is no failure.
+            if !connection.api()?.add(&format!("/api/vhosts/{}", encode(name)), &VhostRequest::default())? {
+                eprintln!("vhost '{name}' already exists; nothing was changed");
+            }
+            Ok(())
         }
         Vhosts::Delete { name, connection } => delete(connection, &format!("/api/vhosts/{}", encode(name))),
     }
@@ -289,7 +293,7 @@ pub(super) fn grant(
     request: &impl serde::Serialize,
 ) -> Result<(), Failure> {
     let api = connection.api()?;
-    let result = api.put(&location.path(collection, user), request);
+    let result = set(&api, &location.path(collection, user), request);
     if let Err(Failure::Refused { .. } | Failure::NotFound { .. }) = result {
         api.reject_missing(&format!("/api/users/{}", encode(user)))?;
         api.reject_missing(&format!("/api/vhosts/{}", encode(&location.vhost)))?;
@@ -351,8 +355,18 @@ pub(super) fn read_definitions(file: &Path) -> Result<Value, Failure> {
     Ok(document)
 }
 
+/// Deletes an object according to its plan.
 pub(super) fn delete(connection: &Connection, path: &str) -> Result<(), Failure> {
-    connection.api()?.delete(path)
+    delete_at(&connection.api()?, path)
+}
+
+pub(super) fn delete_at(api: &Api, path: &str) -> Result<(), Failure> {
+    plan::run(api, WriteMethod::Delete, path, &Value::Null, Consent::Requested).map(drop)
+}
+
+/// Creates or overwrites an object according to its plan.
+pub(super) fn set(api: &Api, path: &str, request: &impl serde::Serialize) -> Result<(), Failure> {
+    plan::run(api, WriteMethod::Put, path, &json!(request), Consent::Requested).map(drop)
 }
 
 /// Prints a list: the given fields as a table, or the whole response as JSON.

@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use warren_api::{AdmittedHost, ClusterSecret, Node, Overview};
+use warren_api::{AdmittedHost, ClusterSecret, Node, Overview, Preview};
 
 use super::api::{Api, Failure, WriteMethod, encode};
+use super::plan::{self, Consent};
 use super::table::{Table, or_dash};
 use super::{Connection, pluralize};
 
@@ -121,7 +122,15 @@ pub(crate) fn nodes(arguments: &NodesArguments) -> Result<(), Failure> {
         Some(Nodes::Remove(removal)) => (removal.checked_target()?, NodeOperation::Remove),
         Some(Nodes::Replace(removal)) => (removal.checked_target()?, NodeOperation::Replace),
     };
-    operation.run(&target.connection.api()?, &target.name, target.wait)
+    let api = target.connection.api()?;
+    let path = operation.path(&target.name);
+    let plan = match operation {
+        NodeOperation::Undrain => Preview::default(),
+        NodeOperation::Drain | NodeOperation::Remove | NodeOperation::Replace => {
+            plan::approve(&api, WriteMethod::Post, &path, &json!({}), Consent::Requested)?
+        }
+    };
+    operation.run_planned(&api, &target.name, target.wait, &plan)
 }
 
 fn list(connection: &Connection) -> Result<(), Failure> {
@@ -156,6 +165,14 @@ pub(crate) enum NodeOperation {
 impl NodeOperation {
     /// Starts the operation on the node with this name or ID, and reports progress for up to `wait_s` seconds.
     pub(crate) fn run(self, api: &Api, name: &str, wait_s: u64) -> Result<(), Failure> {
+        self.run_planned(api, name, wait_s, &Preview::default())
+    }
+
+    fn path(self, name: &str) -> String {
+        format!("/api/warren/nodes/{}/{}", encode(name), self.name())
+    }
+
+    fn run_planned(self, api: &Api, name: &str, wait_s: u64, plan: &Preview) -> Result<(), Failure> {
         let started = Instant::now();
         let is_late = || started.elapsed() >= Duration::from_secs(wait_s);
         let nodes: Vec<Node> = api.get_as("/api/nodes")?;
@@ -167,7 +184,7 @@ impl NodeOperation {
                 let queried = overview.node.and_then(|name| find(&nodes, &name));
                 queried.is_some_and(|queried| queried.node_id == id)
             });
-        let path = format!("/api/warren/nodes/{}/{}", encode(name), self.name());
+        let path = plan::with_token(&self.path(name), plan);
         if let Err(failure) = api.change(WriteMethod::Post, &path, &json!({})) {
             let is_unknown = matches!(failure, Failure::NotFound { .. });
             return Err(if is_unknown { unknown_node(name, &nodes) } else { failure });

@@ -118,7 +118,7 @@ pub(crate) fn queues(arguments: &QueuesArguments) -> Result<(), Failure> {
         Some(Queues::Delete { if_empty, if_unused, target }) => {
             let path = format!("{}?if-empty={if_empty}&if-unused={if_unused}", target.own_path());
             let api = target.connection.api()?;
-            undo::delete_queue(&api, target, || api.delete(&path))
+            undo::delete_queue(&api, target, || super::manage::delete_at(&api, &path))
         }
         Some(Queues::Deleted(arguments)) => list_deleted(arguments),
         Some(Queues::Undelete(arguments)) => undelete(arguments),

@@ -6,7 +6,7 @@ use warren_api::{LimitRequest, ParameterRequest, TopicPermission, TopicPermissio
 
 use super::Connection;
 use super::api::{Failure, encode};
-use super::manage::{VhostOption, delete, grant, list, split_tags};
+use super::manage::{VhostOption, delete, delete_at, grant, list, set, split_tags};
 
 /// The command line of `warren limits`.
 #[derive(Debug, Subcommand)]
@@ -196,7 +196,7 @@ pub(crate) fn limits(command: &Limits) -> Result<(), Failure> {
         Limits::Usage(connection) => list(connection, "/api/vhost-limits", &["vhost", "value", "usage"]),
         Limits::Set { limit, value, subject, connection } => {
             let value = i64::try_from(*value).unwrap_or(i64::MAX);
-            connection.api()?.put(&subject.path(limit), &LimitRequest { value })
+            set(&connection.api()?, &subject.path(limit), &LimitRequest { value })
         }
         Limits::Clear { limit, subject, connection } => delete(connection, &subject.path(limit)),
     }
@@ -226,7 +226,7 @@ pub(crate) fn topic_permissions(command: &TopicPermissions) -> Result<(), Failur
             let granted: Vec<TopicPermission> = api.get_as(&path(location, name))?;
             let path = format!("{}/{}", path(location, name), encode(exchange));
             if granted.iter().any(|permission| permission.exchange == *exchange) {
-                api.delete(&path)
+                delete_at(&api, &path)
             } else {
                 Err(Failure::NotFound { path, reason: String::new() })
             }
@@ -246,7 +246,7 @@ pub(crate) fn parameters(command: &Parameters) -> Result<(), Failure> {
         Parameters::Set { name, value, scope, connection } => {
             let value: Value = serde_json::from_str(value)
                 .map_err(|error| Failure::Usage(format!("the value is not valid JSON: {error}")))?;
-            connection.api()?.put(&scope.path(name), &ParameterRequest { value })
+            set(&connection.api()?, &scope.path(name), &ParameterRequest { value })
         }
         Parameters::Clear { name, scope, connection } => delete(connection, &scope.path(name)),
     }
@@ -265,5 +265,5 @@ pub(super) fn set_vhost(settings: &VhostSettings) -> Result<(), Failure> {
         protected_from_deletion: settings.protected,
         ..VhostRequest::default()
     };
-    api.put(&path, &request)
+    set(&api, &path, &request)
 }

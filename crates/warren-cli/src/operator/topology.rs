@@ -7,7 +7,7 @@ use warren_types::size::parse_size;
 
 use super::Connection;
 use super::api::{Failure, WriteMethod, encode};
-use super::manage::{VhostOption, delete, list};
+use super::manage::{VhostOption, delete, delete_at, list};
 
 /// The command line of `warren exchanges`.
 #[derive(Debug, Subcommand)]
@@ -144,7 +144,7 @@ impl BindingArguments {
             .iter()
             .find(|found| found.routing_key == self.routing_key && found.arguments == arguments)
         {
-            Some(binding) => api.delete(&format!("{path}/{}", encode(&binding.properties_key))),
+            Some(binding) => delete_at(&api, &format!("{path}/{}", encode(&binding.properties_key))),
             None => Err(Failure::NotFound {
                 path,
                 reason: format!("none has the key '{}' and these arguments", self.routing_key),

@@ -51,6 +51,9 @@ export function waitForLogin() {
 // Other origins cannot send this header. It also suppresses the browser's basic authentication prompt.
 export const HEADERS = { "x-warren-pages": "1" };
 
+/** The headers of a request that adds an object. The server refuses it if the object exists. */
+export const ONLY_NEW = { "if-none-match": "*" };
+
 /** @param {Response} response */
 async function apiError(response) {
   const text = await response.text();

@@ -31,6 +31,11 @@ const DEBOUNCE_MS = 250;
  * @returns {Promise<Preview>} */
 export const requestPreview = (...[method, path, body, headers]) => send(method, `/warren/preview${path.replace(/^\/warren\//, "/")}`, body, headers);
 
+/** Adds a plan's token to the path of its request.
+ * @param {string} path
+ * @param {Preview} preview */
+export const withPlan = (path, { plan }) => `${path}${path.includes("?") ? "&" : "?"}plan=${plan}`;
+
 /** Shows a dialog whose action can be submitted only while its current plan is shown.
  * @param {Omit<import("./dialog.js").DialogOptions, "run"> & PlanOptions} options
  * @returns {Promise<boolean>} whether the action succeeded */
@@ -47,7 +52,7 @@ export function openPlanDialog(options) {
       const [current, preview] = [request(values), live.preview];
       if (!current) throw new Error("Complete the form first.");
       if (!preview) throw live.retry();
-      const execute = ([method, path, body, headers] = current) => send(method, `${path}${path.includes("?") ? "&" : "?"}plan=${preview.plan}`, body, headers);
+      const execute = ([method, path, body, headers] = current) => send(method, withPlan(path, preview), body, headers);
       try {
         return await run(execute, values, preview);
       } catch (error) {

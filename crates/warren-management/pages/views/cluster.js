@@ -7,6 +7,7 @@ import { bytes, count, duration, plural } from "../core/format.js";
 import { path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 import { badge, bar, card, empty, facts, head, loaded, state } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { unhealthyState } from "./overview.js";
 
 /** @typedef {{ name: string, leader: string | null, members: string[], preferred: string | null, term: number, settled: boolean, lag: Record<string, number> }} Shard */
@@ -16,7 +17,7 @@ const LAG_THRESHOLD = 100;
 const ACTIONS = /** @type {const} */ ({
   drain: ["Drain", "The node transfers its leaderships, and any replicas that other nodes can take. Its clients stay connected. Drain a node before maintenance."],
   undrain: ["Undrain", "The node receives replicas and leaderships again."],
-  remove: ["Remove", "The node leaves the cluster permanently, after its replicas have moved to other nodes. If it is down, the other nodes rebuild them."],
+  remove: ["Remove", "The node leaves the cluster permanently. Other nodes take over its replicas if they can."],
   replace: ["Replace", "The node is removed, but only if another node can take over its replicas. Start the new node first."],
 });
 
@@ -67,8 +68,9 @@ export function cluster(context) {
   const confirmAction = async (node, change) => {
     const [action, description] = ACTIONS[change];
     const isFinal = change === "remove" || change === "replace";
-    const loss = isFinal && node.has_saved_messages && !node.running ? html`<p>The node has saved messages of transient queues, and they will be lost. To keep them, start the node first.</p>` : nothing;
-    const succeeded = await openDialog({ title: `${action} ${node.name}?`, body: html`<p>${description}</p>${loss}`, action, danger: isFinal, confirmation: isFinal ? node.name : "", run: () => send("POST", path("warren", "nodes", node.name, change)), done: `${action} started for ${node.name}` });
+    const options = { title: `${action} ${node.name}?`, body: html`<p>${description}</p>`, action, danger: isFinal, confirmation: isFinal ? node.name : "", done: `${action} started for ${node.name}` };
+    const address = path("warren", "nodes", node.name, change);
+    const succeeded = await (change === "undrain" ? openDialog({ ...options, run: () => send("POST", address) }) : openPlanDialog({ ...options, request: () => ["POST", address] }));
     if (succeeded) context.reload();
   };
   return {

@@ -19,7 +19,7 @@ export function connection(context) {
   /** The paths of a stream connection's publishers and consumers. @type {string[]} */
   let streamPaths = [];
   const close = async () => {
-    if (await closeConnections([name], "Close this connection?")) location.hash = href(["connections"]);
+    if ((await closeConnections([name], "Close this connection?")).length > 0) location.hash = href(["connections"]);
   };
   return {
     title: name,

@@ -3,10 +3,9 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { hasTag } from "../core/access.js";
-import { send } from "../core/api.js";
 import { UNKNOWN, bytes, count, plural, time } from "../core/format.js";
 import { href, path } from "../core/route.js";
-import { openDialog } from "../ui/dialog.js";
+import { Selection, openBulkDialog } from "../ui/bulk.js";
 import { connectionFields } from "../ui/finder.js";
 import { badge, empty, head, loaded, state } from "../ui/parts.js";
 import { chooseColumns, pager, searchField, table } from "../ui/table.js";
@@ -24,25 +23,34 @@ export const mayClose = (user, connection) => hasTag(user, "administrator") || c
 export const connectionState = ({ state: status, send_pend }) =>
   status === "blocked" ? state("bad", "Blocked by a resource alarm") : send_pend > 1_000_000 ? state("warn", `Slow reader: ${bytes(send_pend)} pending`) : state("good", "Running");
 
-/** Closes connections, and sends the reason to their clients.
+/** Closes connections, and sends the reason to their clients. Returns the names of those that are gone.
  * @param {string[]} names
- * @param {string} [title] */
-export const closeConnections = (names, title = `Close ${plural(names.length, "connection")}?`) =>
-  openDialog({
+ * @param {string} [title]
+ * @param {Map<string, string>} [labels] by connection name */
+export const closeConnections = (names, title = `Close ${plural(names.length, "connection")}?`, labels = new Map()) =>
+  openBulkDialog({
     title,
-    body: html`<label>Reason (sent to the client) <input name="reason" maxlength="200" value="closed by an operator" /></label><p class="note">Most clients reconnect automatically.</p>`,
+    fields: html`<label>Reason (sent to the client) <input name="reason" maxlength="200" value="closed by an operator" /></label><p class="note">Most clients reconnect automatically.</p>`,
     action: "Force close",
-    danger: true,
+    noun: "connection",
+    outcome: "closed",
+    objects: names,
+    label: (name) => labels.get(name) ?? name,
     // HTTP header values must be ASCII.
-    run: ({ reason = "" }) => Promise.all(names.map((name) => send("DELETE", path("connections", name), undefined, { "x-reason": reason.replace(/[^ -~]/g, "?") }))),
-    done: `${plural(names.length, "connection")} closed`,
+    request: (name, { reason = "" }) => ["DELETE", path("connections", name), undefined, { "x-reason": reason.replace(/[^ -~]/g, "?") }],
   });
 
 /** @param {import("../app.js").Context} context
  * @returns {import("../app.js").View} */
 export function connections(context) {
-  /** @type {Set<string>} */
-  const selected = new Set();
+  const selected = new Selection();
+  /** The selected connections may be on other pages. @type {Map<string, string>} */
+  const labels = new Map();
+  /** @param {any[]} rows */
+  const onSelect = (rows) => {
+    for (const { name, user, user_provided_name } of rows) labels.set(name, `${user_provided_name ? `${user_provided_name}: ` : ""}${name} (${user})`);
+    context.refresh();
+  };
   /** @type {import("../ui/table.js").Column<any>[]} */
   const all = [
     { key: "name", label: "Name", sort: "user_provided_name|name", cell: ({ name, user_provided_name, peer_host, peer_port }) => html`<a href=${href(["connections", name])} title=${name}><b>${user_provided_name || `${peer_host}:${peer_port}`}</b></a>${user_provided_name ? html`<small>${peer_host}:${peer_port}</small>` : nothing}` },
@@ -57,22 +65,21 @@ export function connections(context) {
     { key: "since", label: "Connected at", number: true, wide: true, hidden: true, sort: "connected_at", cell: ({ connected_at }) => time(connected_at) },
   ];
   const close = async () => {
-    if (await closeConnections([...selected])) {
-      selected.clear();
-      context.reload();
-    }
+    for (const name of await closeConnections([...selected], undefined, labels)) selected.delete(name);
+    context.reload();
   };
   return {
     title: "Connections",
     watches: () => [listPath("/connections", context.route.params, { search_fields: connectionFields(context.route.params.get("search") ?? "") })],
     view: ([found]) => {
+      selected.follow(context.route.params);
       const { columns, chooser } = chooseColumns("connections", all, context.refresh);
       return html`
         ${head("Connections")}
         <div class="filters">${searchField(context.route.params.get("search") ?? "", "Filter by name, user or address", (search) => context.set({ search, page: "" }))}${chooser}</div>
         ${selected.size > 0 ? html`<div class="selection-bar" role="status"><b>${plural(selected.size, "connection")} selected</b><button data-write class="danger" @click=${close}>Force close …</button></div>` : nothing}
         ${loaded(found, (page) => html`
-          ${table({ label: "connections", columns, rows: page.items, key: ({ name }) => name, params: context.route.params, set: context.set, selected: page.items.every((/** @type {any} */ item) => mayClose(context.user, item)) ? selected : undefined, onSelect: context.refresh, empty: page.total_count === 0 ? empty(page.unresponsive_nodes ? "No connections on the nodes that responded" : "No connections", "Clients can connect to any node of the cluster.") : empty("No connections match the filter") })}
+          ${table({ label: "connections", columns, rows: page.items, key: ({ name }) => name, params: context.route.params, set: context.set, selected: page.items.every((/** @type {any} */ item) => mayClose(context.user, item)) ? selected : undefined, onSelect: () => onSelect(page.items), empty: page.total_count === 0 ? empty(page.unresponsive_nodes ? "No connections on the nodes that responded" : "No connections", "Clients can connect to any node of the cluster.") : empty("No connections match the filter") })}
           <div class="under">${pager(page, "connection", context.set)}</div>
         `)}
       `;

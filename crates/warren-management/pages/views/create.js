@@ -2,7 +2,7 @@
 // Dialogs that add a queue or an exchange, with shortcuts for the common arguments.
 
 import { html } from "../vendor/lit-html/lit-html.js";
-import { get, send } from "../core/api.js";
+import { ONLY_NEW, get, send } from "../core/api.js";
 import { ARGUMENTS } from "../core/arguments.js";
 import { ExactNumber, parseExact, stringify } from "../core/json.js";
 import { href, path } from "../core/route.js";
@@ -22,18 +22,24 @@ export function parseValue(text) {
   }
 }
 
-/** Parses `name = value` lines.
+/** Parses `name = value` lines, and throws for any other line.
  * @param {string} text
  * @param {(name: string) => boolean} [isString] whether a value is a string even if it looks like a number
  * @returns {Record<string, unknown>} */
 export function parseTable(text, isString = () => false) {
-  const lines = text.split("\n").map((line) => line.split(/=(.*)/s).map((part) => part.trim()));
-  return Object.fromEntries(lines.filter(([name]) => name).map(([name = "", typed = ""]) => {
+  /** @type {Map<string, unknown>} */
+  const table = new Map();
+  for (const line of text.split("\n").filter((line) => line.trim())) {
+    const [name = "", typed] = line.split(/=(.*)/s).map((part) => part.trim());
+    // In `name: value`, the value may contain an equals sign.
+    if (!name || typed === undefined || /:\s/.test(name)) throw new Error(`Write the line "${line.trim()}" as name = value.`);
+    if (table.has(name)) throw new Error(`${name} is given twice.`);
     const value = parseValue(typed);
-    if (typeof value !== "string" && isString(name)) return [name, typed];
-    checkIntegers(value);
-    return [name, value];
-  }));
+    const isText = typeof value !== "string" && isString(name);
+    if (!isText) checkIntegers(value);
+    table.set(name, isText ? typed : value);
+  }
+  return Object.fromEntries(table);
 }
 
 /** Throws if a value has an integer that the server would round.
@@ -102,7 +108,7 @@ export async function createQueue(context, vhost) {
     run: async (values) => {
       const { vhost = "/", name = "", type, durable, arguments: lines = "" } = values;
       const table = { ...parseTable(lines), ...(type ? { "x-queue-type": type } : {}) };
-      await send("PUT", path("queues", vhost, name), { durable: durable === "on", arguments: table });
+      await send("PUT", path("queues", vhost, name), { durable: durable === "on", arguments: table }, ONLY_NEW);
       location.hash = href(["queues", vhost, name]);
     },
     done: "Queue added",
@@ -127,7 +133,7 @@ export async function createExchange(context, vhost) {
     action: "Add exchange",
     run: async ({ vhost = "/", name = "", type, durable, internal, arguments: lines = "" }) => {
       const body = { type, durable: durable === "on", internal: internal === "on", arguments: parseTable(lines) };
-      await send("PUT", path("exchanges", vhost, name), body);
+      await send("PUT", path("exchanges", vhost, name), body, ONLY_NEW);
       location.hash = href(["exchanges", vhost, name]);
     },
     done: "Exchange added",

@@ -2,12 +2,13 @@
 // One exchange: its message rates, its bindings, and a routing test.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { send } from "../core/api.js";
+import { ONLY_NEW, send } from "../core/api.js";
 import { count, formatValue, rate, plural } from "../core/format.js";
 import { exchangeInPath, href, path } from "../core/route.js";
 import { Samples } from "../core/samples.js";
 import { openDialog, errorMessage, valuesOf } from "../ui/dialog.js";
 import { badge, card, empty, head, isAbsent, loaded } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { pager, searchField } from "../ui/table.js";
 import { tableField, parseTable } from "./create.js";
 import { exchangeFeatures } from "./exchanges.js";
@@ -60,12 +61,12 @@ export function exchange(context) {
     context.refresh();
   };
   const remove = async () => {
-    const succeeded = await openDialog({
+    const succeeded = await openPlanDialog({
       title: `Delete exchange ${name}?`,
       body: html`<label class="check"><input type="checkbox" name="unused" checked /> Only if it has no bindings</label>`,
       action: "Delete",
       danger: true,
-      run: ({ unused }) => send("DELETE", `${apiPath}?if-unused=${unused === "on"}`),
+      request: ({ unused }) => ["DELETE", `${apiPath}?if-unused=${unused === "on"}`],
       done: "Exchange deleted",
     });
     if (succeeded) location.hash = href(["exchanges"]);
@@ -80,19 +81,18 @@ export function exchange(context) {
         ${tableField("Arguments", "arguments", [["x-match", "For headers exchanges: all or any"]])}
       `,
       action: "Bind",
-      run: ({ type = "q", destination = "", key, arguments: lines = "" }) => send("POST", path("bindings", vhost, "e", name, type, destination), { routing_key: key, arguments: parseTable(lines) }),
+      run: ({ type = "q", destination = "", key, arguments: lines = "" }) => send("POST", path("bindings", vhost, "e", name, type, destination), { routing_key: key, arguments: parseTable(lines) }, ONLY_NEW),
       done: "Binding added",
     });
     if (succeeded) context.reload();
   };
   /** @param {Binding} binding */
   const unbind = async (binding) => {
-    const succeeded = await openDialog({
+    const succeeded = await openPlanDialog({
       title: `Unbind ${binding.destination}?`,
-      body: html`<p>This removes the binding with the routing key <code>${binding.routing_key}</code>.</p>`,
       action: "Unbind",
       danger: true,
-      run: () => send("DELETE", path("bindings", vhost, "e", exchangeInPath(binding.source), binding.destination_type === "queue" ? "q" : "e", binding.destination, binding.properties_key)),
+      request: () => ["DELETE", path("bindings", vhost, "e", exchangeInPath(binding.source), binding.destination_type === "queue" ? "q" : "e", binding.destination, binding.properties_key)],
       done: "Binding removed",
     });
     if (succeeded) context.reload();

@@ -2,12 +2,12 @@
 // Virtual host limits and user limits.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { get, send } from "../core/api.js";
+import { ONLY_NEW, get } from "../core/api.js";
 import { UNKNOWN, bytes, count } from "../core/format.js";
 import { parseNumber } from "../core/json.js";
 import { path } from "../core/route.js";
-import { openDialog } from "../ui/dialog.js";
 import { bar, card, empty, head, loaded, state } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { table } from "../ui/table.js";
 
 const KINDS = /** @type {const} */ ({
@@ -59,21 +59,24 @@ export function limits(context) {
     const { list, of, limits: limitNames } = KINDS[kind];
     const owners = (await get(list)).map((/** @type {any} */ { name }) => name);
     const usage = await get(USAGE_PATH).catch(() => null);
-    const succeeded = await openDialog({
+    const succeeded = await openPlanDialog({
       title: owner ? `Edit limit for ${owner}` : "Add a limit",
       body: (values) => {
         const effect = EFFECTS[values.limit ?? ""];
         const current = counted(usage, kind, values.owner ?? "", values.limit ?? "");
         return html`
-          <label>${kind === "vhost" ? "Virtual host" : "User"} <select name="owner">${owners.map((/** @type {string} */ name) => html`<option value=${name} ?selected=${name === owner}>${name}</option>`)}</select></label>
-          <label>Limit <select name="limit">${limitNames.map((name) => html`<option ?selected=${name === limit}>${name}</option>`)}</select></label>
+          <label>${kind === "vhost" ? "Virtual host" : "User"} <select name="owner">${owners.map((/** @type {string} */ name) => html`<option value=${name} ?selected=${name === owner} ?disabled=${owner !== undefined && name !== owner}>${name}</option>`)}</select></label>
+          <label>Limit <select name="limit">${limitNames.map((name) => html`<option ?selected=${name === limit} ?disabled=${limit !== undefined && name !== limit}>${name}</option>`)}</select></label>
           <label>Value <input name="value" type="number" min="0" required value=${value ?? nothing} /></label>
           ${effect ? html`<p class="effect">${effect}</p>` : nothing}
           ${typeof current === "number" ? html`<p class="effect">Current usage: ${current}. ${values.value && Number(values.value) <= current ? "Existing ones are kept, but new ones will be refused." : ""}</p>` : nothing}
         `;
       },
       action: "Save",
-      run: (values) => send("PUT", path(of, values.owner ?? "", values.limit ?? ""), { value: parseNumber(values.value) }),
+      request: (values) => {
+        const headers = owner === undefined ? ONLY_NEW : {};
+        return values.value ? ["PUT", path(of, values.owner ?? "", values.limit ?? ""), { value: parseNumber(values.value) }, headers] : null;
+      },
       done: "Limit saved",
     });
     if (succeeded) context.reload();
@@ -102,7 +105,7 @@ export function limits(context) {
    * @param {string} owner
    * @param {string} limit */
   const clear = async (kind, owner, limit) => {
-    const succeeded = await openDialog({ title: `Clear ${limit} for ${owner}?`, action: "Clear", run: () => send("DELETE", path(KINDS[kind].of, owner, limit)), done: "Limit cleared" });
+    const succeeded = await openPlanDialog({ title: `Clear ${limit} for ${owner}?`, action: "Clear", request: () => ["DELETE", path(KINDS[kind].of, owner, limit)], done: "Limit cleared" });
     if (succeeded) context.reload();
   };
   return {

@@ -3,12 +3,13 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { hasTag } from "../core/access.js";
-import { get, send } from "../core/api.js";
+import { ONLY_NEW, get, send } from "../core/api.js";
 import { UNKNOWN, plural } from "../core/format.js";
 import { maskPasswords } from "../core/passwords.js";
 import { path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 import { card, empty, head, loaded, state } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { table } from "../ui/table.js";
 import { vhostField } from "./create.js";
 
@@ -66,16 +67,20 @@ export function links(context) {
       run: ({ vhost = "/", name = "", source, from, destination, to, end }) =>
         send("PUT", path("parameters", "shovel", vhost, name), {
           value: { "src-uri": source, "src-queue": from, "dest-uri": destination, "dest-queue": to, "src-delete-after": end },
-        }),
+        }, ONLY_NEW),
       done: "Shovel added",
     });
     if (succeeded) context.reload();
   };
   /** @param {string} title
-   * @param {string} address
-   * @param {boolean} isDeletion */
-  const confirmAction = async (title, address, isDeletion) => {
-    const succeeded = await openDialog({ title, action: isDeletion ? "Delete" : "Restart", danger: isDeletion, run: () => send("DELETE", address), done: isDeletion ? "Deleted" : "Restarting" });
+   * @param {string} address */
+  const restart = async (title, address) => {
+    if (await openDialog({ title, action: "Restart", run: () => send("DELETE", address), done: "Restarting" })) context.reload();
+  };
+  /** @param {string} vhost
+   * @param {string} name */
+  const remove = async (vhost, name) => {
+    const succeeded = await openPlanDialog({ title: `Delete shovel ${name}?`, action: "Delete", danger: true, request: () => ["DELETE", path("shovels", "vhost", vhost, name)], done: "Shovel deleted" });
     if (succeeded) context.reload();
   };
   return {
@@ -95,7 +100,7 @@ export function links(context) {
           { key: "to", label: "Destination", cell: (item) => end(item.dest_queue ?? item.dest_exchange ?? item.dest_address ?? "original exchange", item.dest_uri, item.dest_vhost) },
           { key: "moved", label: "Forwarded", number: true, cell: ({ forwarded = 0, remaining }) => html`${seesStatus ? forwarded.toLocaleString() : UNKNOWN}${typeof remaining === "number" ? html`<small>${plural(remaining, "message")} remaining</small>` : nothing}` },
           { key: "node", label: "Node", wide: true, cell: ({ node }) => node ?? nothing },
-          { key: "tools", label: "", cell: ({ vhost, name }) => (mayChange ? html`<div class="tools"><button data-write class="quiet" @click=${() => confirmAction(`Restart ${name}?`, path("shovels", "vhost", vhost, name, "restart"), false)}>Restart …</button><button data-write class="quiet" @click=${() => confirmAction(`Delete shovel ${name}?`, path("shovels", "vhost", vhost, name), true)}>Delete …</button></div>` : nothing) },
+          { key: "tools", label: "", cell: ({ vhost, name }) => (mayChange ? html`<div class="tools"><button data-write class="quiet" @click=${() => restart(`Restart ${name}?`, path("shovels", "vhost", vhost, name, "restart"))}>Restart …</button><button data-write class="quiet" @click=${() => remove(vhost, name)}>Delete …</button></div>` : nothing) },
         ],
       })))}
       ${card("Federation links", !seesStatus ? empty("The state of links needs the monitoring tag") : loaded(federation, (/** @type {Link[]} */ all) => table({
@@ -108,7 +113,7 @@ export function links(context) {
           { key: "state", label: "State", cell: ({ status, error }) => linkState(status, error) },
           { key: "upstream", label: "Upstream", cell: (item) => html`<b>${item.upstream}</b><small>${item.upstream_exchange ?? item.upstream_queue} at ${item.uri}</small>` },
           { key: "node", label: "Node", wide: true, cell: ({ node }) => node ?? nothing },
-          { key: "tools", label: "", cell: ({ vhost, id, node = "any", upstream }) => (mayChange ? html`<div class="tools"><button data-write class="quiet" @click=${() => confirmAction(`Restart the link to ${upstream}?`, path("federation-links", "vhost", vhost, id, node, "restart"), false)}>Restart …</button></div>` : nothing) },
+          { key: "tools", label: "", cell: ({ vhost, id, node = "any", upstream }) => (mayChange ? html`<div class="tools"><button data-write class="quiet" @click=${() => restart(`Restart the link to ${upstream}?`, path("federation-links", "vhost", vhost, id, node, "restart"))}>Restart …</button></div>` : nothing) },
         ],
       })))}
     `,

@@ -2,12 +2,13 @@
 // Global parameters and runtime parameters.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { getText, send } from "../core/api.js";
+import { ONLY_NEW, getText } from "../core/api.js";
 import { indent, parseExact, stringify } from "../core/json.js";
 import { maskPasswords, restorePasswords } from "../core/passwords.js";
 import { path } from "../core/route.js";
-import { openDialog, reportResult } from "../ui/dialog.js";
+import { reportResult } from "../ui/dialog.js";
 import { card, empty, head, loaded } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { table } from "../ui/table.js";
 import { checkIntegers, parseValue } from "./create.js";
 
@@ -23,7 +24,14 @@ async function edit(context, item) {
   // The listing does not distinguish 1.0 from 1.
   const stored = item && parseExact(await getText(address(item))).value;
   const text = item ? indent(stringify(maskPasswords(stored))) : "";
-  const succeeded = await openDialog({
+  /** @param {import("../ui/dialog.js").Values} values
+   * @returns {import("../ui/plan.js").Request | null} */
+  const request = ({ name = "", value: typed = "" }) => {
+    const value = restorePasswords(parseValue(typed), stored);
+    checkIntegers(value);
+    return typed && (item || name) ? ["PUT", address(item ?? { name, value }), { value }, item ? {} : ONLY_NEW] : null;
+  };
+  const succeeded = await openPlanDialog({
     title: item ? `Edit ${item.name}` : "Add a global parameter",
     body: (values) => html`
       ${item ? nothing : html`<label>Name <input name="name" required autocomplete="off" /></label>`}
@@ -32,11 +40,7 @@ async function edit(context, item) {
       ${item?.component ? html`<p class="note">A masked password is kept unless you change its URI.</p>` : nothing}
     `,
     action: "Save",
-    run: ({ name = "", value: typed = "" }) => {
-      const value = restorePasswords(parseValue(typed), stored);
-      checkIntegers(value);
-      return send("PUT", address(item ?? { name, value }), { value });
-    },
+    request,
     done: "Parameter saved",
   });
   if (succeeded) context.reload();
@@ -45,7 +49,7 @@ async function edit(context, item) {
 /** @param {Context} context
  * @param {Parameter} item */
 async function remove(context, item) {
-  const succeeded = await openDialog({ title: `Delete ${item.name}?`, action: "Delete", danger: true, run: () => send("DELETE", address(item)), done: "Parameter deleted" });
+  const succeeded = await openPlanDialog({ title: `Delete ${item.name}?`, action: "Delete", danger: true, request: () => ["DELETE", address(item)], done: "Parameter deleted" });
   if (succeeded) context.reload();
 }
 

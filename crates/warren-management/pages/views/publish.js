@@ -17,6 +17,17 @@ const PROPERTIES = /** @type {[name: string, description: string][]} */ ([
   ["type", "Application-defined message type"],
 ]);
 const NUMERIC_PROPERTIES = ["delivery_mode", "priority", "timestamp"];
+const KNOWN_PROPERTIES = [...PROPERTIES.map(([name]) => name), "content_encoding", "delivery_mode", "timestamp", "user_id", "app_id", "cluster_id"];
+
+/** Parses the lines of properties. The API would drop an unknown one, as RabbitMQ's does.
+ * @param {string} text */
+function parseProperties(text) {
+  const canonical = (/** @type {string} */ name) => name.toLowerCase().replaceAll("-", "_");
+  const properties = Object.entries(parseTable(text, (name) => !NUMERIC_PROPERTIES.includes(canonical(name))));
+  const [unknown] = properties.find(([name]) => !KNOWN_PROPERTIES.includes(canonical(name))) ?? [];
+  if (unknown) throw new Error(`${unknown} is not a property. Put it under Headers, or use one of ${KNOWN_PROPERTIES.join(", ")}.`);
+  return Object.fromEntries(properties.map(([name, value]) => [canonical(name), value]));
+}
 
 /** @param {import("../app.js").Context} context
  * @param {string} vhost
@@ -35,7 +46,7 @@ export async function publishDialog(context, vhost, exchange, key = "") {
     `,
     action: "Publish message",
     run: async ({ key = "", payload = "", encoding, persistent, headers = "", properties = "" }) => {
-      const all = { delivery_mode: persistent === "on" ? 2 : 1, ...parseTable(properties, (name) => !NUMERIC_PROPERTIES.includes(name)), headers: parseTable(headers) };
+      const all = { delivery_mode: persistent === "on" ? 2 : 1, ...parseProperties(properties), headers: parseTable(headers) };
       const body = { routing_key: key, payload: encoding === "base64" ? payload.replace(/\s/g, "") : payload, payload_encoding: encoding, properties: all };
       const { routed } = await send("POST", path("exchanges", vhost, exchangeInPath(exchange), "publish"), body);
       if (!routed) throw new Error("Message published, but not routed.");

@@ -2,7 +2,7 @@
 // One queue: its charts, effective settings, bindings, consumers and messages.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { ApiError, send } from "../core/api.js";
+import { ApiError, ONLY_NEW, send } from "../core/api.js";
 import { bytes, change, count, duration, formatValue, plural, rate } from "../core/format.js";
 import { historyTtl, trackDeletion, trackPurge } from "../core/history.js";
 import { canBrowse, isReadOnly } from "../core/role.js";
@@ -10,6 +10,7 @@ import { exchangeInPath, href, path } from "../core/route.js";
 import { Samples } from "../core/samples.js";
 import { notify, openDialog, reportResult } from "../ui/dialog.js";
 import { badge, card, empty, facts, head, isAbsent, loaded, notice, state, tabs } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { table } from "../ui/table.js";
 import { alterButton, oldDeclarations } from "./alter.js";
 import { consumerColumns, consumerKey } from "./consumers.js";
@@ -58,15 +59,13 @@ export function queue(context) {
   const remove = async (ttl) => {
     /** @type {import("../core/history.js").DeletedQueue[]} */
     let deleted = [];
-    const succeeded = await openDialog({
+    const succeeded = await openPlanDialog({
       title: `Delete queue ${name}?`,
       body: html`<p>${ttl ? `The queue keeps a history, so you can restore it for ${duration(ttl)}. Messages that exceed the history's size limit are lost.` : "Its messages are deleted permanently."}</p><label class="check"><input type="checkbox" name="empty" checked /> Only if it is empty</label><label class="check"><input type="checkbox" name="unused" checked /> Only if it has no consumers</label>`,
       action: "Delete",
       danger: true,
-      run: async ({ empty, unused }) => {
-        const request = () => send("DELETE", `${apiPath}?if-empty=${empty === "on"}&if-unused=${unused === "on"}`);
-        deleted = await trackDeletion([queueName], request);
-      },
+      request: ({ empty, unused }) => ["DELETE", `${apiPath}?if-empty=${empty === "on"}&if-unused=${unused === "on"}`],
+      run: async (execute) => (deleted = await trackDeletion([queueName], execute)),
       done: "Queue deleted",
     });
     if (!succeeded) return;
@@ -206,20 +205,19 @@ export function queue(context) {
       title: `Add binding to ${name}`,
       body: html`<label>From exchange <input name="source" required /></label><label>Routing key <input name="key" /></label>`,
       action: "Bind",
-      run: ({ source = "", key }) => send("POST", path("bindings", vhost, "e", source, "q", name), { routing_key: key, arguments: {} }),
+      run: ({ source = "", key }) => send("POST", path("bindings", vhost, "e", source, "q", name), { routing_key: key, arguments: {} }, ONLY_NEW),
       done: "Binding added",
     });
     if (succeeded) context.reload();
   }
 
   /** @param {any} binding */
-  async function unbind({ source, routing_key, properties_key }) {
-    const succeeded = await openDialog({
+  async function unbind({ source, properties_key }) {
+    const succeeded = await openPlanDialog({
       title: `Unbind ${name} from ${source}?`,
-      body: html`<p>This removes the binding with the routing key <code>${routing_key}</code>.</p>`,
       action: "Unbind",
       danger: true,
-      run: () => send("DELETE", path("bindings", vhost, "e", source, "q", name, properties_key)),
+      request: () => ["DELETE", path("bindings", vhost, "e", source, "q", name, properties_key)],
       done: "Binding removed",
     });
     if (succeeded) context.reload();

@@ -2,12 +2,11 @@
 // The list of queues. The server filters, sorts and paginates it.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { send } from "../core/api.js";
 import { bytes, change, count, duration, rate, plural } from "../core/format.js";
 import { trackDeletion, trackPurge } from "../core/history.js";
 import { isReadOnly } from "../core/role.js";
 import { href, path } from "../core/route.js";
-import { openDialog } from "../ui/dialog.js";
+import { Selection, openBulkDialog } from "../ui/bulk.js";
 import { badge, empty, head, isAbsent, loaded, state } from "../ui/parts.js";
 import { chooseColumns, pager, searchField, table } from "../ui/table.js";
 import { createQueue } from "./create.js";
@@ -17,6 +16,8 @@ import { UndoBanner, undoDeletion, undoPurge } from "./undo.js";
 /** @typedef {import("../app.js").Context} Context */
 /** @typedef {import("../core/history.js").QueueName} QueueName */
 
+/** Proxies commonly limit a request line to 8 KiB. */
+const QUERY_MAX_BYTES = 6000;
 const FILTERS = /** @type {[name: string, label: string][]} */ ([
   ["grows", "Growing"],
   ["unconsumed", "Backlog without consumers"],
@@ -79,14 +80,22 @@ const COLUMNS = [
  * @param {any} queue */
 const keyOf = (queue) => JSON.stringify([queue.vhost, queue.name]);
 
+/** Names the queues that are deleted with a queue, so that its plan finds the routes that only they serve.
+ * @param {QueueName} queue
+ * @param {QueueName[]} queues */
+function companions(queue, queues) {
+  const names = queues.filter(({ vhost }) => vhost === queue.vhost).map(({ name }) => `with=${encodeURIComponent(name)}`);
+  let length = 0;
+  return names.filter((name) => (length += name.length + 1) <= QUERY_MAX_BYTES).join("&");
+}
+
 /** @param {Context} context
  * @returns {import("../app.js").View} */
 export function queues(context) {
   // RabbitMQ's management UI also accepts `#/queues/VHOST`.
   const [, vhost] = context.route.parts;
   const params = () => context.route.params;
-  /** @type {Set<string>} */
-  const selected = new Set();
+  const selected = new Selection();
   const deleted = new DeletedQueues(context);
   const undo = new UndoBanner(context);
   const watched = () => {
@@ -103,38 +112,50 @@ export function queues(context) {
     context.set({ only: [...only].join(","), page: "" });
   };
   /** @param {QueueName[]} queues */
-  const purgeAll = async (queues) => {
+  const bulkOptions = (queues) => ({ noun: "queue", objects: queues, label: (/** @type {QueueName} */ { vhost, name }) => `${name} in ${vhost}`, confirmation: queues.length > 3 ? String(queues.length) : "" });
+  /** @param {QueueName[]} queues */
+  const purgeAll = (queues) => {
+    /** @type {Parameters<typeof undoPurge>[0]} */
     const purges = [];
-    for (const queue of queues) {
-      const { filter } = await trackPurge(queue, () => send("POST", `${path("warren", "queues", queue.vhost, queue.name)}/purge`, {}));
-      selected.delete(keyOf(queue));
-      if (filter) purges.push({ queue, filter });
-      undo.show(undoPurge([...purges]));
-    }
+    /** @param {QueueName} queue
+     * @returns {import("../ui/plan.js").Request} */
+    const request = ({ vhost, name }) => ["POST", path("warren", "queues", vhost, name, "purge"), {}];
+    return openBulkDialog({
+      ...bulkOptions(queues),
+      title: `Purge all ready messages from ${plural(queues.length, "queue")}?`,
+      action: "Purge",
+      outcome: "purged",
+      request,
+      previewed: request,
+      run: async (queue, execute) => {
+        const { filter } = await trackPurge(queue, execute);
+        if (filter) purges.push({ queue, filter });
+        undo.show(undoPurge([...purges]));
+      },
+    });
   };
   /** @param {QueueName[]} queues */
   const deleteAll = async (queues) => {
+    /** @type {QueueName[]} */
+    let gone = [];
     const restorable = await trackDeletion(queues, async () => {
-      for (const queue of queues) {
-        await send("DELETE", path("queues", queue.vhost, queue.name));
-        selected.delete(keyOf(queue));
-      }
+      gone = await openBulkDialog({
+        ...bulkOptions(queues),
+        title: `Delete ${plural(queues.length, "queue")}?`,
+        action: "Delete",
+        outcome: "deleted",
+        request: ({ vhost, name }) => ["DELETE", path("queues", vhost, name)],
+        previewed: (queue) => ["DELETE", `${path("queues", queue.vhost, queue.name)}?${companions(queue, queues)}`],
+      });
     });
-    undo.show(undoDeletion(restorable));
+    if (gone.length > 0) undo.show(undoDeletion(restorable));
+    return gone;
   };
-  /** @param {"purge" | "delete"} what */
-  const applyToSelected = async (what) => {
+  /** @param {(queues: QueueName[]) => Promise<QueueName[]>} apply */
+  const applyToSelected = async (apply) => {
     const names = [...selected].map((key) => /** @type {[string, string]} */ (JSON.parse(key)));
-    const succeeded = await openDialog({
-      title: what === "purge" ? `Purge all ready messages from ${plural(names.length, "queue")}?` : `Delete ${plural(names.length, "queue")}?`,
-      body: html`<ul class="effect">${names.slice(0, 12).map(([vhost, name]) => html`<li>${name} <small>${vhost}</small></li>`)}${names.length > 12 ? html`<li>… and ${names.length - 12} more</li>` : nothing}</ul>`,
-      action: what === "purge" ? "Purge" : "Delete",
-      danger: true,
-      confirmation: names.length > 3 ? String(names.length) : "",
-      run: () => (what === "purge" ? purgeAll : deleteAll)(names.map(([vhost, name]) => ({ vhost, name }))),
-      done: what === "purge" ? "Queues purged" : "Queues deleted",
-    });
-    if (succeeded) context.reload();
+    for (const queue of await apply(names.map(([vhost, name]) => ({ vhost, name })))) selected.delete(keyOf(queue));
+    context.reload();
     context.refresh();
   };
   return {
@@ -145,6 +166,7 @@ export function queues(context) {
       if (isAbsent(ownVhost)) return html`${head("Queues", { above: vhost })}${loaded(ownVhost, () => nothing)}`;
       /** @type {string[]} */
       const vhosts = found?.vhosts ?? [];
+      selected.follow(params());
       const { columns, chooser } = chooseColumns("queues", COLUMNS, context.refresh);
       const only = params().get("only")?.split(",") ?? [];
       const select = (/** @type {string} */ name) => (/** @type {Event} */ event) => context.set({ [name]: /** @type {HTMLSelectElement} */ (event.target).value, page: "" });
@@ -168,7 +190,7 @@ export function queues(context) {
           ${chooser}
         </div>
         ${selected.size > 0
-          ? html`<div class="selection-bar" role="status"><b>${plural(selected.size, "queue")} selected</b><button data-write="read" @click=${() => applyToSelected("purge")}>Purge …</button><button data-write="configure" class="danger" @click=${() => applyToSelected("delete")}>Delete …</button><button class="quiet" @click=${() => (selected.clear(), context.refresh())}>Clear selection</button></div>`
+          ? html`<div class="selection-bar" role="status"><b>${plural(selected.size, "queue")} selected</b><button data-write="read" @click=${() => applyToSelected(purgeAll)}>Purge …</button><button data-write="configure" class="danger" @click=${() => applyToSelected(deleteAll)}>Delete …</button><button class="quiet" @click=${() => (selected.clear(), context.refresh())}>Clear selection</button></div>`
           : nothing}
         ${loaded(found, (page) => html`
           ${table({

@@ -2,10 +2,10 @@
 // A user's topic permissions: the routing keys that the user may use with a topic exchange.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { get, send } from "../core/api.js";
+import { ONLY_NEW, get } from "../core/api.js";
 import { path } from "../core/route.js";
-import { openDialog } from "../ui/dialog.js";
 import { card, empty, loaded } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { table } from "../ui/table.js";
 import { vhostField } from "./create.js";
 
@@ -17,7 +17,7 @@ import { vhostField } from "./create.js";
  * @param {TopicPermission} [permission] */
 async function edit(context, users, permission) {
   const vhosts = permission ? [] : await get("/vhosts?columns=name");
-  const succeeded = await openDialog({
+  const succeeded = await openPlanDialog({
     title: permission ? `Edit the topic permission of ${permission.user}` : "Add a topic permission",
     body: html`
       ${permission
@@ -30,9 +30,9 @@ async function edit(context, users, permission) {
       <label><span><b>read</b> bind with</span><input name="read" spellcheck="false" value=${permission?.read ?? ".*"} /></label>
     `,
     action: "Save",
-    run: async ({ write, read, ...chosen }) => {
+    request: ({ write, read, ...chosen }) => {
       const { user = "", vhost = "/", exchange = "" } = permission ?? chosen;
-      await send("PUT", path("topic-permissions", vhost, user, exchange), { exchange, write, read }, permission ? {} : { "if-none-match": "*" });
+      return exchange && write !== undefined ? ["PUT", path("topic-permissions", vhost, user, exchange), { exchange, write, read }, permission ? {} : ONLY_NEW] : null;
     },
     done: "Topic permission saved",
   });
@@ -42,12 +42,11 @@ async function edit(context, users, permission) {
 /** @param {Context} context
  * @param {TopicPermission} permission */
 async function clear(context, { user, vhost, exchange }) {
-  const succeeded = await openDialog({
+  const succeeded = await openPlanDialog({
     title: `Clear the topic permission of ${user}?`,
-    body: html`<p>The user can then use <b>every</b> routing key with the exchange <b>${exchange}</b> in ${vhost}.</p>`,
     action: "Clear",
     danger: true,
-    run: () => send("DELETE", path("topic-permissions", vhost, user, exchange)),
+    request: () => ["DELETE", path("topic-permissions", vhost, user, exchange)],
     done: "Topic permission cleared",
   });
   if (succeeded) context.reload();

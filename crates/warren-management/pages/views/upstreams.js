@@ -2,7 +2,7 @@
 // Federation upstreams.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { get, send } from "../core/api.js";
+import { ONLY_NEW, get, send } from "../core/api.js";
 import { maskPasswords } from "../core/passwords.js";
 import { href, path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
@@ -37,7 +37,7 @@ export function upstreams(context) {
         ${tableField("Settings", "settings", SETTINGS)}
       `,
       action: "Add upstream",
-      run: ({ vhost = "/", name = "", uri, settings = "" }) => send("PUT", path("parameters", COMPONENT, vhost, name), { value: { ...parseTable(settings), uri } }),
+      run: ({ vhost = "/", name = "", uri, settings = "" }) => send("PUT", path("parameters", COMPONENT, vhost, name), { value: { ...parseTable(settings), uri } }, ONLY_NEW),
       done: "Upstream added",
     });
     if (succeeded) context.reload();

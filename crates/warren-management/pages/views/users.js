@@ -2,11 +2,12 @@
 // Users, their tags and their permissions.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { get, send } from "../core/api.js";
+import { ONLY_NEW, get, send } from "../core/api.js";
 import { isReadOnly } from "../core/role.js";
 import { href, path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
 import { badge, empty, head, loaded } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { sortRows, searchField, table } from "../ui/table.js";
 import { vhostField } from "./create.js";
 import { PatternPreview } from "./matches.js";
@@ -29,64 +30,90 @@ const ACCESS = /** @type {[name: string, description: string][]} */ ([
 export function users(context) {
   const filter = () => context.route.params.get("name") ?? "";
   const passesFilter = (/** @type {{ name: string }} */ { name }) => name.toLowerCase().includes(filter().toLowerCase());
+  /** @param {import("../ui/dialog.js").Values} values
+   * @param {any} [user] */
+  const userBody = (values, user) => {
+    const own = (user?.tags ?? []).filter((/** @type {string} */ tag) => !TAGS.some(([known]) => known === tag));
+    const tags = [...own, ...TAGS.filter(([tag]) => values[`tag-${tag}`]).map(([tag]) => tag)];
+    const secret = values.password ? { password: values.password } : user ? { password_hash: user.password_hash, hashing_algorithm: user.hashing_algorithm } : {};
+    return { tags: tags.join(","), ...secret };
+  };
   /** @param {any} [user] */
-  const edit = async (user) => {
+  const userFields = (user) => html`
+    <label>${user ? "New password" : "Password"} <input name="password" type="password" autocomplete="new-password" placeholder=${user ? "leave empty to keep the current password" : "leave empty to disable password login"} /></label>
+    <fieldset><legend>Tags (access to the management UI and the HTTP API)</legend>
+      ${TAGS.map(([tag, description]) => html`<label class="check"><input type="checkbox" name="tag-${tag}" ?checked=${user?.tags.includes(tag)} /> <b>${tag}</b> ${description}</label>`)}
+    </fieldset>
+  `;
+  const add = async () => {
     const succeeded = await openDialog({
-      title: user ? `Edit ${user.name}` : "Add a user",
-      body: (values) => html`
-        ${user ? nothing : html`<label>Username <input name="name" required maxlength="255" autocomplete="off" /></label>`}
-        <label>${user ? "New password" : "Password"} <input name="password" type="password" autocomplete="new-password" placeholder=${user ? "leave empty to keep the current password" : "leave empty to disable password login"} /></label>
-        <fieldset><legend>Tags (access to the management UI and the HTTP API)</legend>
-          ${TAGS.map(([tag, description]) => html`<label class="check"><input type="checkbox" name="tag-${tag}" ?checked=${user?.tags.includes(tag)} /> <b>${tag}</b> ${description}</label>`)}
-        </fieldset>
-        ${user && values.password ? html`<p class="effect">Logins with the old password will fail, and the user's management UI sessions will end.</p>` : nothing}
-        ${user?.name === context.user.name && values.password !== undefined && !values["tag-administrator"] ? html`<p class="effect">This is your own account. Without the administrator tag, you can no longer manage users.</p>` : nothing}
-      `,
-      action: user ? "Save" : "Add user",
-      run: (values) => {
-        const own = (user?.tags ?? []).filter((/** @type {string} */ tag) => !TAGS.some(([known]) => known === tag));
-        const tags = [...own, ...TAGS.filter(([tag]) => values[`tag-${tag}`]).map(([tag]) => tag)];
-        const secret = values.password ? { password: values.password } : user ? { password_hash: user.password_hash, hashing_algorithm: user.hashing_algorithm } : {};
-        return send("PUT", path("users", user?.name ?? values.name ?? ""), { tags: tags.join(","), ...secret });
-      },
-      done: user ? "User saved" : "User added. Set permissions to grant access to a virtual host.",
+      title: "Add a user",
+      body: html`<label>Username <input name="name" required maxlength="255" autocomplete="off" /></label>${userFields()}`,
+      action: "Add user",
+      run: (values) => send("PUT", path("users", values.name ?? ""), userBody(values), ONLY_NEW),
+      done: "User added. Set permissions to grant access to a virtual host.",
+    });
+    if (succeeded) context.reload();
+  };
+  /** @param {any} user */
+  const edit = async (user) => {
+    const succeeded = await openPlanDialog({
+      title: `Edit ${user.name}`,
+      body: userFields(user),
+      request: (values) => (values.password === undefined ? null : ["PUT", path("users", user.name), userBody(values, user)]),
+      action: "Save",
+      done: "User saved",
     });
     if (succeeded) context.reload();
   };
   /** @param {any} user
-   * @param {any} [permission] */
+   * @param {any} [permission] the grant to edit, whose virtual host cannot be changed */
   const setPermissions = async (user, permission) => {
-    const [vhosts, preview] = [await get("/vhosts?columns=name"), new PatternPreview()];
-    const succeeded = await openDialog({
+    const [vhosts, granted] = await Promise.all([get("/vhosts?columns=name"), get(path("users", user.name, "permissions"))]);
+    const preview = new PatternPreview();
+    const grantIn = (/** @type {string | undefined} */ vhost) => granted.find((/** @type {any} */ item) => item.vhost === vhost);
+    const initial = permission?.vhost ?? granted[0]?.vhost;
+    /** The virtual host whose patterns the fields hold. @type {string | undefined} */
+    let shown;
+    const succeeded = await openPlanDialog({
       title: `Set permissions for ${user.name}`,
-      body: (values, refresh) => html`
-        ${vhostField(permission?.vhost, vhosts)}
-        <p class="note">Each permission is a regular expression. <code>.*</code> matches all names, and an empty one matches none.</p>
-        ${ACCESS.map(([name, description]) => html`<label><span><b>${name}</b> ${description}</span>
-          <input name=${name} value=${permission?.[name] ?? ".*"} spellcheck="false" />
-          ${values.vhost === undefined ? nothing : preview.show(name, values.vhost, { pattern: values[name] ?? "" }, refresh)}</label>`)}
-      `,
+      body: (values, refresh) => {
+        if (values.vhost !== shown) {
+          shown = values.vhost;
+          for (const [name] of ACCESS) {
+            values[name] = grantIn(shown)?.[name] ?? ".*";
+            /** @type {HTMLInputElement} */ (document.querySelector(`dialog input[name=${name}]`)).value = values[name] ?? "";
+          }
+        }
+        return html`
+          ${permission ? html`<p>Virtual host <b>${initial}</b></p><input type="hidden" name="vhost" value=${initial} />` : vhostField(initial, vhosts)}
+          <p class="note">${grantIn(shown) ? "These are the user's current patterns." : "The user has no access to this virtual host yet."} Each permission is a regular expression. <code>.*</code> matches all names, and an empty one matches none.</p>
+          ${ACCESS.map(([name, description]) => html`<label><span><b>${name}</b> ${description}</span>
+            <input name=${name} spellcheck="false" />
+            ${values.vhost === undefined ? nothing : preview.show(name, values.vhost, { pattern: values[name] ?? "" }, refresh)}</label>`)}
+        `;
+      },
+      request: ({ vhost, configure, write, read }) => (vhost === undefined ? null : ["PUT", path("permissions", vhost, user.name), { configure, write, read }]),
       action: "Save",
-      run: ({ vhost = "/", configure, write, read }) => send("PUT", path("permissions", vhost, user.name), { configure, write, read }),
       done: "Permissions saved",
     });
     if (succeeded) context.reload();
   };
   /** @param {any} permission */
   const clearPermissions = async ({ user, vhost }) => {
-    const succeeded = await openDialog({ title: `Clear permissions for ${user} in ${vhost}?`, body: html`<p>The user will no longer have access to this virtual host.</p>`, action: "Clear", danger: true, run: () => send("DELETE", path("permissions", vhost, user)), done: "Permissions cleared" });
+    const succeeded = await openPlanDialog({ title: `Clear permissions for ${user} in ${vhost}?`, action: "Clear", danger: true, request: () => ["DELETE", path("permissions", vhost, user)], done: "Permissions cleared" });
     if (succeeded) context.reload();
   };
   /** @param {any} user */
   const remove = async ({ name }) => {
-    const succeeded = await openDialog({ title: `Delete user ${name}?`, body: html`<p>The user's connections are closed immediately.</p>`, action: "Delete", danger: true, run: () => send("DELETE", path("users", name)), done: "User deleted" });
+    const succeeded = await openPlanDialog({ title: `Delete user ${name}?`, action: "Delete", danger: true, request: () => ["DELETE", path("users", name)], done: "User deleted" });
     if (succeeded) context.reload();
   };
   return {
     title: "Users",
     watches: () => ["/users", "/permissions", "/topic-permissions"],
     view: ([all, permissions, topics]) => html`
-      ${head("Users", { tools: html`<button data-write class="main" @click=${() => edit()}>Add a user</button>` })}
+      ${head("Users", { tools: html`<button data-write class="main" @click=${add}>Add a user</button>` })}
       <div class="filters">${searchField(filter(), "Filter by name", (name) => context.set({ name }))}</div>
       ${loaded(all, (/** @type {any[]} */ list) => table({
         label: "users",

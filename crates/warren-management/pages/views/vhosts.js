@@ -2,11 +2,12 @@
 // The list of virtual hosts.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { get, send } from "../core/api.js";
-import { count, plural } from "../core/format.js";
+import { ONLY_NEW, send } from "../core/api.js";
+import { count } from "../core/format.js";
 import { href, path } from "../core/route.js";
 import { openDialog, reportResult } from "../ui/dialog.js";
 import { badge, empty, head, loaded } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { sortRows, table } from "../ui/table.js";
 
 /** @param {import("../app.js").Context} context
@@ -15,7 +16,9 @@ export function vhosts(context) {
   const isAdministrator = context.user.tags.includes("administrator");
   /** @param {any} [vhost] */
   const edit = async (vhost) => {
-    const succeeded = await openDialog({
+    /** @param {import("../ui/dialog.js").Values} values */
+    const metadata = ({ description, type, tracing }) => ({ description, default_queue_type: type, tracing: tracing === "on" });
+    const options = {
       title: vhost ? `Edit ${vhost.name}` : "Add a new virtual host",
       body: html`
         ${vhost ? nothing : html`<label>Name <input name="name" required maxlength="255" autocomplete="off" /></label>`}
@@ -27,21 +30,21 @@ export function vhosts(context) {
         ${vhost ? html`<p class="note">Existing queues keep their type.</p>` : html`<p class="note">You get full permissions in the new virtual host. Other users get none.</p>`}
       `,
       action: vhost ? "Save" : "Add virtual host",
-      run: ({ name = "", description, type, tracing }) => send("PUT", path("vhosts", vhost?.name ?? name), { description, default_queue_type: type, tracing: tracing === "on" }),
       done: vhost ? "Virtual host saved" : "Virtual host added",
-    });
+    };
+    const succeeded = await (vhost
+      ? openPlanDialog({ ...options, request: (values) => (values.type ? ["PUT", path("vhosts", vhost.name), metadata(values)] : null) })
+      : openDialog({ ...options, run: (values) => send("PUT", path("vhosts", values.name ?? ""), metadata(values), ONLY_NEW) }));
     if (succeeded) context.reload();
   };
   /** @param {any} vhost */
-  const remove = async ({ name, messages }) => {
-    const queues = await get(`/warren/queues?page=1&page_size=1&vhost=${encodeURIComponent(name)}`).catch(() => null);
-    const succeeded = await openDialog({
+  const remove = async ({ name }) => {
+    const succeeded = await openPlanDialog({
       title: `Delete virtual host ${name}?`,
-      body: html`<p class="effect">This permanently deletes ${queues ? plural(queues.filtered_count, "queue") : "its queues"} with ${messages === undefined ? "an unknown number of messages" : plural(messages, "message")}, and all its exchanges, policies and permissions. Its connections are closed.</p>`,
       action: "Delete virtual host",
       danger: true,
       confirmation: name,
-      run: () => send("DELETE", path("vhosts", name)),
+      request: () => ["DELETE", path("vhosts", name)],
       done: "Virtual host deleted",
     });
     if (succeeded) context.reload();

@@ -112,7 +112,7 @@ impl ApiRequest<'_> {
         Ok(Reply::NoContent)
     }
 
-    async fn check_topic_permission(
+    pub(super) async fn check_topic_permission(
         &self,
         vhost: &str,
         source: &str,
@@ -125,7 +125,7 @@ impl ApiRequest<'_> {
     }
 
     /// Finds a binding by its properties key, which clients put into the path either unchanged or encoded again.
-    fn find_binding(
+    pub(super) fn find_binding(
         &self,
         vhost: &str,
         source: &str,

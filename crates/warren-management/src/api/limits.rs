@@ -115,7 +115,7 @@ impl ApiRequest<'_> {
         if known { Ok(()) } else { Err(ApiError::ObjectNotFound) }
     }
 
-    fn limit_value(&self) -> Result<Option<u64>, ApiError> {
+    pub(super) fn limit_value(&self) -> Result<Option<u64>, ApiError> {
         self.body.require_keys(&["value"])?;
         self.body.get("value").map_or(Ok(None), read_limit)
     }

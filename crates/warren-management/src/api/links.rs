@@ -102,7 +102,7 @@ pub(super) fn check_deletable(shovel: &Value) -> Result<(), ApiError> {
 }
 
 /// Returns a parameter's value with the credentials and query strings removed from its URIs.
-fn without_passwords(value: &Value) -> Value {
+pub(super) fn without_passwords(value: &Value) -> Value {
     let redact =
         |uri: &Value| uri.as_str().map_or_else(|| uri.clone(), |uri| without_credentials(uri).into());
     match value {

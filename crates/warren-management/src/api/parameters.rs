@@ -56,9 +56,19 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) fn parameter(&self, component: &str, vhost: &str, name: &str) -> Result<Reply, ApiError> {
+        Ok(Reply::document(&self.shown_parameter(component, vhost, name)?))
+    }
+
+    /// Returns a parameter without the passwords that the caller may not read.
+    pub(super) fn shown_parameter(
+        &self,
+        component: &str,
+        vhost: &str,
+        name: &str,
+    ) -> Result<Parameter, ApiError> {
         let mut parameter = self.find_parameter(component, vhost, name)?;
         self.mask_passwords(std::slice::from_mut(&mut parameter));
-        Ok(Reply::document(&parameter))
+        Ok(parameter)
     }
 
     fn find_parameter(&self, component: &str, vhost: &str, name: &str) -> Result<Parameter, ApiError> {
@@ -224,7 +234,7 @@ pub(super) fn is_internal(name: &str) -> bool {
 ///
 /// # Errors
 /// Returns 400 if the parameter is internal.
-fn check_not_internal(name: &str) -> Result<(), ApiError> {
+pub(super) fn check_not_internal(name: &str) -> Result<(), ApiError> {
     match is_internal(name) {
         true => {
             let text =

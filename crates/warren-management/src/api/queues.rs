@@ -81,11 +81,16 @@ impl ApiRequest<'_> {
         new.map(created).map_err(|error| ApiError::from_put_error(error, "vhost_not_found"))
     }
 
-    pub(crate) async fn delete_queue(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
+    pub(super) fn check_queue_deletable(&self, vhost: &str, name: &str) -> Result<(), ApiError> {
         // Internal queues hold other users' retained MQTT messages or wills.
         if is_internal_queue(name) && !self.caller.is_administrator() {
             return Err(reserved_queue_error(vhost, name));
         }
+        Ok(())
+    }
+
+    pub(crate) async fn delete_queue(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
+        self.check_queue_deletable(vhost, name)?;
         self.require_queue(vhost, name).await?;
         self.admin.delete_queue(vhost, name, self.flag("if-unused"), self.flag("if-empty")).await?;
         Ok(Reply::NoContent)

@@ -39,13 +39,18 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn delete_vhost(&self, name: &str) -> Result<Reply, ApiError> {
+        self.check_vhost_deletable(name)?;
+        self.admin.delete_vhost(name).await?;
+        Ok(Reply::NoContent)
+    }
+
+    pub(super) fn check_vhost_deletable(&self, name: &str) -> Result<(), ApiError> {
         let metadata = self.admin.vhost_metadata(name).ok_or(ApiError::ObjectNotFound)?;
         if metadata.protected {
             let text = format!("Cannot delete protected virtual host '{name}'");
             return Err(ApiError::PreconditionFailed(text));
         }
-        self.admin.delete_vhost(name).await?;
-        Ok(Reply::NoContent)
+        Ok(())
     }
 
     fn cluster_state(&self) -> BTreeMap<String, String> {

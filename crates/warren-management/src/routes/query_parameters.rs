@@ -97,9 +97,19 @@ pub(super) const TIMELINE: &[QueryParameter] = &[
 pub(super) const WATCH: &[QueryParameter] =
     &[("get", "array", "1 to 8 paths below `/api`, such as `/overview`.")];
 
-pub(super) const DELETE_QUEUE: &[QueryParameter] = &[
-    ("if-unused", "boolean", "Fail if the queue has consumers."),
-    ("if-empty", "boolean", "Fail if the queue has messages."),
+const IF_UNUSED: QueryParameter = ("if-unused", "boolean", "Fail if the queue has consumers.");
+const IF_EMPTY: QueryParameter = ("if-empty", "boolean", "Fail if the queue has messages.");
+
+pub(super) const DELETE_QUEUE: &[QueryParameter] = &[IF_UNUSED, IF_EMPTY];
+
+pub(super) const PREVIEW_DELETE_QUEUE: &[QueryParameter] = &[
+    IF_UNUSED,
+    IF_EMPTY,
+    (
+        "with",
+        "array",
+        "Other queues of the vhost that will be deleted too, and so do not count as destinations.",
+    ),
 ];
 
 pub(super) const DELETE_EXCHANGE: &[QueryParameter] =

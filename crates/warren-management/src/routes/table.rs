@@ -80,6 +80,7 @@ macro_rules! call {
 // Declared after the macros, so that the modules can use them.
 mod clients;
 mod cluster;
+mod object_previews;
 mod operations;
 mod previews;
 mod settings;
@@ -95,6 +96,7 @@ pub(crate) static API: &RouteTable = &RouteTable(&[
     standby::ROUTES,
     operations::ROUTES,
     previews::ROUTES,
+    object_previews::ROUTES,
 ]);
 
 /// The routes of the metrics listener.

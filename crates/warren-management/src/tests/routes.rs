@@ -206,7 +206,7 @@ impl Call {
         node.node().admin().audit().reset_refusal_limit();
         take_audit_log();
         let (response, log) = (self.send(client).await, take_audit_log());
-        if self.method == "DELETE" && response.status().is_success() {
+        if self.method == "DELETE" && !is_read(self.route) && response.status().is_success() {
             node.restore_objects().await;
             set_permissions(node, "eve", user).await;
         }

@@ -32,22 +32,26 @@ impl ApiRequest<'_> {
             .ok_or(ApiError::ObjectNotFound)
     }
 
-    pub(crate) async fn put_permission(&self, vhost: &str, user: &str) -> Result<Reply, ApiError> {
+    /// Parses the permissions in the request body.
+    pub(crate) fn requested_permission(&self, vhost: &str, user: &str) -> Result<PermissionInfo, ApiError> {
         self.body.require_keys(&["configure", "write", "read"])?;
         let pattern = |key: &str| Ok::<_, ApiError>(self.body.text(key)?.unwrap_or_default().to_owned());
         let known = self.admin.vhosts().iter().any(|known| known == vhost)
             && self.admin.users().iter().any(|known| known.name == user);
-        let absent = || ApiError::BadRequest("vhost_or_user_not_found".to_owned());
         if !known {
             return Err(absent());
         }
-        let permission = PermissionInfo {
+        Ok(PermissionInfo {
             user: user.to_owned(),
             vhost: vhost.to_owned(),
             configure: pattern("configure")?,
             write: pattern("write")?,
             read: pattern("read")?,
-        };
+        })
+    }
+
+    pub(crate) async fn put_permission(&self, vhost: &str, user: &str) -> Result<Reply, ApiError> {
+        let permission = self.requested_permission(vhost, user)?;
         let detail = permission_audit_entry(&permission);
         match self.admin.set_permissions(permission).await {
             Ok(new) => {
@@ -71,6 +75,10 @@ impl ApiRequest<'_> {
     fn permissions_where(&self, filter: impl Fn(&PermissionInfo) -> bool) -> Reply {
         Reply::list(self.admin.permissions().iter().filter(|p| filter(p)).map(describe_permission))
     }
+}
+
+fn absent() -> ApiError {
+    ApiError::BadRequest("vhost_or_user_not_found".to_owned())
 }
 
 /// Formats the audit log entry for a permission change.

@@ -65,7 +65,7 @@ impl ApiRequest<'_> {
         Ok(Reply::NoContent)
     }
 
-    fn topic_permissions_of(
+    pub(crate) fn topic_permissions_of(
         &self,
         vhost: Option<&str>,
         user: Option<&str>,

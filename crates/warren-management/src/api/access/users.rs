@@ -136,7 +136,7 @@ impl ApiRequest<'_> {
     ///
     /// # Errors
     /// Returns 400 with RabbitMQ's message if the user is protected.
-    fn check_not_protected(&self, name: &str) -> Result<(), ApiError> {
+    pub(crate) fn check_not_protected(&self, name: &str) -> Result<(), ApiError> {
         match self.is_protected(name) {
             true => Err(ApiError::BadRequest(PROTECTED_USER_ERROR.to_owned())),
             false => Ok(()),

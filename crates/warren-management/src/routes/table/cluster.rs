@@ -187,8 +187,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     DELETE "/api/warren/admitted-hosts/{host}" [Administrator] Ignored Operational -> NoContent
         => call!(|api, host| api.set_host_admitted(host, false).await);
     /// Drain a node
+    #[planned]
     POST "/api/warren/nodes/{node}/drain" [Administrator] Json Operational -> NoContent
-        => call!(|api, node| api.change_node(node, NodeChange::Drain).await);
+        => call!(|api, node| api.planned_node_change(node, NodeChange::Drain).await);
     /// Move leaders off a node until it restarts
     POST "/api/warren/nodes/{node}/maintenance" [Administrator] Json Operational -> NoContent
         => call!(|api, node| api.change_node(node, NodeChange::Maintenance).await);
@@ -196,9 +197,11 @@ pub(super) static ROUTES: &[Route] = routes! {
     POST "/api/warren/nodes/{node}/undrain" [Administrator] Json Operational -> NoContent
         => call!(|api, node| api.change_node(node, NodeChange::Undrain).await);
     /// Remove a node from the cluster
+    #[planned]
     POST "/api/warren/nodes/{node}/remove" [Administrator] Json Operational -> NoContent
-        => call!(|api, node| api.change_node(node, NodeChange::Remove).await);
+        => call!(|api, node| api.planned_node_change(node, NodeChange::Remove).await);
     /// Replace a node
+    #[planned]
     POST "/api/warren/nodes/{node}/replace" [Administrator] Json Operational -> NoContent
-        => call!(|api, node| api.change_node(node, NodeChange::Replace).await);
+        => call!(|api, node| api.planned_node_change(node, NodeChange::Replace).await);
 };

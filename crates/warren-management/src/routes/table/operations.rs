@@ -17,8 +17,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/shovels/vhost/{vhost}/{name}" [Monitoring, Vhost] Ignored Read -> Object(Parameter)
         => call!(|api, vhost, name| api.shovel(vhost, name));
     /// Delete a shovel
+    #[planned]
     DELETE "/api/shovels/vhost/{vhost}/{name}" [Policymaker, Vhost] Ignored Audited -> NoContent
-        => call!(|api, vhost, name| api.delete_shovel(vhost, name).await);
+        => call!(|api, vhost, name| api.planned_delete_shovel(vhost, name).await);
     /// Restart a shovel
     DELETE "/api/shovels/vhost/{vhost}/{name}/restart" [Policymaker, Vhost] Ignored Audited -> NoContent
         => call!(|api, vhost, name| api.restart_shovel(vhost, name).await);

@@ -12,11 +12,13 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/vhosts/{vhost}" [Management, Vhost] Ignored Read -> Object(Vhost)
         => call!(|api, vhost| api.vhost(vhost).await);
     /// Create or update a virtual host
+    #[planned]
     PUT "/api/vhosts/{vhost}" [Administrator] Json(VhostRequest) Audited -> Upserted
-        => call!(|api, vhost| api.put_vhost(vhost).await);
+        => call!(|api, vhost| api.planned_put_vhost(vhost).await);
     /// Delete a virtual host
+    #[planned]
     DELETE "/api/vhosts/{vhost}" [Administrator] Ignored Audited -> NoContent
-        => call!(|api, vhost| api.delete_vhost(vhost).await);
+        => call!(|api, vhost| api.planned_delete_vhost(vhost).await);
     /// Enable deletion protection
     POST "/api/vhosts/{vhost}/deletion/protection" [Administrator] Json Audited -> NoContent
         => call!(|api, vhost| api.set_deletion_protection(vhost, true).await);
@@ -36,14 +38,17 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Get a user
     GET "/api/users/{user}" [Administrator] Ignored AuditedRead -> Object(User) => call!(|api, user| api.user(user));
     /// Create or update a user
+    #[planned]
     PUT "/api/users/{user}" [Administrator] Json(UserRequest) Audited -> Upserted
-        => call!(|api, user| api.put_user(user).await);
+        => call!(|api, user| api.planned_put_user(user).await);
     /// Delete a user
+    #[planned]
     DELETE "/api/users/{user}" [Administrator] Ignored Audited -> NoContent
-        => call!(|api, user| api.delete_user(user).await);
+        => call!(|api, user| api.planned_delete_user(user).await);
     /// Change a user's password, and keep the old one valid for a time
+    #[planned]
     POST "/api/warren/users/{user}/rotate-password" [Administrator] Json(PasswordRotationRequest) Audited -> NoContent
-        => call!(|api, user| api.rotate_password(user).await);
+        => call!(|api, user| api.planned_rotate_password(user).await);
     /// List the old passwords that are still valid, and their use
     GET "/api/warren/old-passwords" [Administrator] Ignored Read -> List(OldPassword)
         => call!(|api| api.old_passwords().await);
@@ -61,11 +66,13 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/permissions/{vhost}/{user}" [Administrator] Ignored Read -> Object(Permission)
         => call!(|api, vhost, user| api.permission(vhost, user));
     /// Set a user's permissions in a vhost
+    #[planned]
     PUT "/api/permissions/{vhost}/{user}" [Administrator] Json(PermissionRequest) Audited -> Upserted
-        => call!(|api, vhost, user| api.put_permission(vhost, user).await);
+        => call!(|api, vhost, user| api.planned_put_permission(vhost, user).await);
     /// Revoke a user's permissions in a vhost
+    #[planned]
     DELETE "/api/permissions/{vhost}/{user}" [Administrator] Ignored Audited -> NoContent
-        => call!(|api, vhost, user| api.delete_permission(vhost, user).await);
+        => call!(|api, vhost, user| api.planned_delete_permission(vhost, user).await);
     /// List topic permissions
     GET "/api/topic-permissions" [Administrator] Ignored Read -> List(TopicPermission)
         => call!(|api| api.topic_permissions(None, None));
@@ -79,21 +86,24 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/topic-permissions/{vhost}/{user}" [Administrator] Ignored Read -> List(TopicPermission)
         => call!(|api, vhost, user| api.topic_permission(vhost, user, None));
     /// Set a user's topic permissions
-    PUT "/api/topic-permissions/{vhost}/{user}" [Administrator] Json(TopicPermissionRequest) Audited
-        -> Upserted => call!(|api, vhost, user| api.put_topic_permission(vhost, user, None).await);
+    #[planned]
+    PUT "/api/topic-permissions/{vhost}/{user}" [Administrator] Json(TopicPermissionRequest) Audited -> Upserted
+        => call!(|api, vhost, user| api.planned_put_topic_permission(vhost, user, None).await);
     /// Revoke a user's topic permissions in a vhost
+    #[planned]
     DELETE "/api/topic-permissions/{vhost}/{user}" [Administrator] Ignored Audited -> NoContent
-        => call!(|api, vhost, user| api.delete_topic_permission(vhost, user, None).await);
+        => call!(|api, vhost, user| api.planned_delete_topic_permission(vhost, user, None).await);
     /// List a user's permissions on one topic exchange
     GET "/api/topic-permissions/{vhost}/{user}/{name}" [Administrator] Ignored Read -> List(TopicPermission)
         => call!(|api, vhost, user, name| api.topic_permission(vhost, user, Some(name)));
     /// Set a user's permissions on one topic exchange
-    PUT "/api/topic-permissions/{vhost}/{user}/{name}" [Administrator] Json(TopicPermissionRequest) Audited
-        -> Upserted
-        => call!(|api, vhost, user, name| api.put_topic_permission(vhost, user, Some(name)).await);
+    #[planned]
+    PUT "/api/topic-permissions/{vhost}/{user}/{name}" [Administrator] Json(TopicPermissionRequest) Audited -> Upserted
+        => call!(|api, vhost, user, name| api.planned_put_topic_permission(vhost, user, Some(name)).await);
     /// Revoke a user's permissions on one topic exchange
+    #[planned]
     DELETE "/api/topic-permissions/{vhost}/{user}/{name}" [Administrator] Ignored Audited -> NoContent
-        => call!(|api, vhost, user, name| api.delete_topic_permission(vhost, user, Some(name)).await);
+        => call!(|api, vhost, user, name| api.planned_delete_topic_permission(vhost, user, Some(name)).await);
     /// Get what the caller may do with some queue or exchange
     GET "/api/warren/access" [Management] Ignored Read -> Object(OwnAccess) => call!(|api| Ok(api.own_access()));
     /// Get what the caller may do with a queue
@@ -117,11 +127,13 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/vhost-limits/{vhost}" [Management, VhostOrMonitoring] Ignored Read -> List(VhostLimits)
         => call!(|api, vhost| api.vhost_limits(Some(vhost)));
     /// Set a vhost limit
+    #[planned]
     PUT "/api/vhost-limits/{vhost}/{name}" [Administrator] Json(LimitRequest) Audited -> NoContent
-        => call!(|api, vhost, name| api.set_vhost_limit(vhost, name, true).await);
+        => call!(|api, vhost, name| api.planned_vhost_limit(vhost, name, true).await);
     /// Remove a vhost limit
+    #[planned]
     DELETE "/api/vhost-limits/{vhost}/{name}" [Administrator] Ignored Audited -> NoContent
-        => call!(|api, vhost, name| api.set_vhost_limit(vhost, name, false).await);
+        => call!(|api, vhost, name| api.planned_vhost_limit(vhost, name, false).await);
     /// List user limits
     GET "/api/user-limits" [Administrator] Ignored Read -> List(UserLimits)
         => call!(|api| api.user_limits(None));
@@ -129,11 +141,13 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/user-limits/{user}" [SelfOrMonitoring] Ignored Read -> List(UserLimits)
         => call!(|api, user| api.user_limits(Some(user)));
     /// Set a user limit
+    #[planned]
     PUT "/api/user-limits/{user}/{name}" [Administrator] Json(LimitRequest) Audited -> NoContent
-        => call!(|api, user, name| api.set_user_limit(user, name, true).await);
+        => call!(|api, user, name| api.planned_user_limit(user, name, true).await);
     /// Remove a user limit
+    #[planned]
     DELETE "/api/user-limits/{user}/{name}" [Administrator] Ignored Audited -> NoContent
-        => call!(|api, user, name| api.set_user_limit(user, name, false).await);
+        => call!(|api, user, name| api.planned_user_limit(user, name, false).await);
 
     // Policies
     /// List policies
@@ -184,11 +198,13 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/parameters/{component}/{vhost}/{name}" [Policymaker, Vhost] Ignored AuditedRead -> Object(Parameter)
         => call!(|api, component, vhost, name| api.parameter(component, vhost, name));
     /// Set a parameter
-    PUT "/api/parameters/{component}/{vhost}/{name}" [Policymaker, Vhost] Json(ParameterRequest) Audited
-        -> Upserted => call!(|api, component, vhost, name| api.put_parameter(component, vhost, name).await);
+    #[planned]
+    PUT "/api/parameters/{component}/{vhost}/{name}" [Policymaker, Vhost] Json(ParameterRequest) Audited -> Upserted
+        => call!(|api, component, vhost, name| api.planned_put_parameter(component, vhost, name).await);
     /// Delete a parameter
+    #[planned]
     DELETE "/api/parameters/{component}/{vhost}/{name}" [Policymaker, Vhost] Ignored Audited -> NoContent
-        => call!(|api, component, vhost, name| api.delete_parameter(component, vhost, name).await);
+        => call!(|api, component, vhost, name| api.planned_delete_parameter(component, vhost, name).await);
     /// List global parameters
     GET "/api/global-parameters" [Policymaker] Ignored Read -> List(GlobalParameter)
         => call!(|api| api.global_parameters());
@@ -196,9 +212,11 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/global-parameters/{name}" [Policymaker] Ignored Read -> Object(GlobalParameter)
         => call!(|api, name| api.global_parameter(name).await);
     /// Set a global parameter
+    #[planned]
     PUT "/api/global-parameters/{name}" [Policymaker] Json(ParameterRequest) Audited -> Upserted
-        => call!(|api, name| api.put_global_parameter(name).await);
+        => call!(|api, name| api.planned_put_global_parameter(name).await);
     /// Delete a global parameter
+    #[planned]
     DELETE "/api/global-parameters/{name}" [Policymaker] Ignored Audited -> NoContent
-        => call!(|api, name| api.delete_global_parameter(name).await);
+        => call!(|api, name| api.planned_delete_global_parameter(name).await);
 };

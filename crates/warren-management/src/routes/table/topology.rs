@@ -34,8 +34,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     POST "/api/warren/queues/{vhost}/{queue}/alter" [Management, Vhost, Configure] Json(AlterQueueRequest) Audited
         ?ALTER_QUEUE -> Object(AlterQueueResult) => call!(|api, vhost, queue| api.alter_queue(vhost, queue).await);
     /// Delete a queue
-    DELETE "/api/queues/{vhost}/{queue}" [Management, Vhost, Configure] Ignored Topology ?DELETE_QUEUE
-        -> NoContent => call!(|api, vhost, queue| api.delete_queue(vhost, queue).await);
+    #[planned]
+    DELETE "/api/queues/{vhost}/{queue}" [Management, Vhost, Configure] Ignored Topology ?DELETE_QUEUE -> NoContent
+        => call!(|api, vhost, queue| api.planned_delete_queue(vhost, queue).await);
     /// Purge a queue
     DELETE "/api/queues/{vhost}/{queue}/contents" [Management, Vhost, Purge] Ignored Topology -> NoContent
         => call!(|api, vhost, queue| api.purge_queue(vhost, queue).await);
@@ -162,9 +163,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     PUT "/api/exchanges/{vhost}/{exchange}" [Management, Vhost, Configure] Json(ExchangeRequest) Topology
         -> Upserted => call!(|api, vhost, exchange| api.put_exchange(vhost, exchange).await);
     /// Delete an exchange
-    DELETE "/api/exchanges/{vhost}/{exchange}"
-        [Management, Vhost, Configure] Ignored Topology ?DELETE_EXCHANGE -> NoContent
-        => call!(|api, vhost, exchange| api.delete_exchange(vhost, exchange).await);
+    #[planned]
+    DELETE "/api/exchanges/{vhost}/{exchange}" [Management, Vhost, Configure] Ignored Topology ?DELETE_EXCHANGE
+        -> NoContent => call!(|api, vhost, exchange| api.planned_delete_exchange(vhost, exchange).await);
 
     // Bindings. The handlers check topic permissions, which depend on the routing key.
     /// List bindings
@@ -192,9 +193,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/bindings/{vhost}/e/{source}/q/{queue}/{key}" [Management, Vhost] Ignored Read -> Object(Binding)
         => call!(|api, vhost, source, queue, key| api.binding(vhost, source, queue, true, key));
     /// Unbind a queue
-    DELETE "/api/bindings/{vhost}/e/{source}/q/{queue}/{key}" [Management, Vhost, Bind] Ignored Topology
-        -> NoContent
-        => call!(|api, vhost, source, queue, key| api.delete_binding(vhost, source, queue, true, key).await);
+    #[planned]
+    DELETE "/api/bindings/{vhost}/e/{source}/q/{queue}/{key}" [Management, Vhost, Bind] Ignored Topology -> NoContent
+        => call!(|api, vhost, source, queue, key| api.planned_delete_binding([vhost, source, queue], true, key).await);
     /// List the bindings between two exchanges
     GET "/api/bindings/{vhost}/e/{source}/e/{destination}" [Management, Vhost] Ignored Read -> List(Binding)
         => call!(|api, vhost, source, destination| api.bindings_between(vhost, source, destination, false));
@@ -207,8 +208,10 @@ pub(super) static ROUTES: &[Route] = routes! {
         -> Object(Binding)
         => call!(|api, vhost, source, destination, key| api.binding(vhost, source, destination, false, key));
     /// Unbind an exchange
+    #[planned]
     DELETE "/api/bindings/{vhost}/e/{source}/e/{destination}/{key}" [Management, Vhost, Bind] Ignored Topology
-        -> NoContent => call!(|api, vhost, source, destination, key| {
-            api.delete_binding(vhost, source, destination, false, key).await
+        -> NoContent
+        => call!(|api, vhost, source, destination, key| {
+            api.planned_delete_binding([vhost, source, destination], false, key).await
         });
 };
