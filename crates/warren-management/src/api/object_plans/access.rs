@@ -142,9 +142,11 @@ impl ApiRequest<'_> {
         plan: &mut Plan,
         is_closed: impl Fn(&str, &str) -> bool,
     ) {
-        let connections = self.admin.all_connections(false).await;
-        let closed = connections.iter().filter(|one| is_closed(&one.user, &one.vhost)).count();
-        if closed > 0 {
+        let listing = self.visible_listing(false).await;
+        let closed = listing.value.iter().filter(|one| is_closed(&one.user, &one.vhost)).count();
+        if !listing.unresponsive.is_empty() {
+            plan.warn("this closes an unknown number of connections, because a node did not respond");
+        } else if closed > 0 {
             plan.warn(format!("this closes {}", plural(closed, "connection")));
         }
     }
