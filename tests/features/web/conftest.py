@@ -167,3 +167,11 @@ def shop(nodes):
         made.publish("orders", f"order.{kind}", f'{{"order": {number}}}', headers={"trace": f"t-{number}"})
     yield made
     http(made.node, "DELETE", f"/vhosts/{made.path}")
+
+
+@pytest.fixture
+def place(nodes):
+    """An empty shop that one test may change."""
+    made = Shop(nodes[0])
+    yield made
+    http(made.node, "DELETE", f"/vhosts/{made.path}")

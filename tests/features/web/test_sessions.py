@@ -145,6 +145,26 @@ def test_an_action_is_not_resumed_after_a_login(window, nodes, next_user):
     assert http(nodes[0], "DELETE", "/users/second-admin")[0] == 204
 
 
+def test_a_form_outlasts_an_expired_session_and_runs_only_when_submitted_again(window, place):
+    here, path = window(place.node).login(), f"/queues/{place.path}/late"
+    page = here.open(f"queues/{place.path}", "Queues")
+    page.get_by_role("button", name="Add a new queue").click()
+    page.get_by_label("Name", exact=True).fill("late")
+    here.context.add_cookies([cookie | {"expires": 1} for cookie in here.context.cookies()])
+    assert here.context.cookies() == []
+    submit = page.get_by_role("button", name="Add queue")
+    submit.click()
+    page.get_by_label("Username").fill("guest")
+    page.get_by_label("Password").fill("guest")
+    page.get_by_role("button", name="Log in").click()
+    expect(page.get_by_label("Username")).to_be_hidden()
+    expect(page.get_by_role("alert")).to_contain_text("The session had ended")
+    assert http(place.node, "GET", path)[0] == 404
+    submit.click()
+    expect(page.get_by_role("heading", level=1, name="late")).to_be_visible()
+    assert http(place.node, "GET", path)[0] == 200
+
+
 @pytest.mark.parametrize("holds_back", [False, True])
 def test_pages_work_below_a_path_and_through_a_proxy_that_holds_streams_back(window, nodes, shop, holds_back):
     with Proxy(nodes[0].http_port, "/tools/warren", holds_back) as proxy:

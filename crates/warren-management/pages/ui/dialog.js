@@ -60,7 +60,7 @@ export function openDialog({ title, body = [], summary, ignoresEnter = () => fal
       const values = form ? valuesOf(form) : {};
       const isConfirmed = confirmation === "" || values.confirmation === confirmation;
       render(
-        html`<form @submit=${submit} @input=${draw} @keydown=${checkEnter} class=${summary ? "planned" : nothing}>
+        html`<form @submit=${submit} @input=${draw} @keydown=${checkEnter}>
           <h2>${title}</h2>
           <div class="fields">${typeof body === "function" ? body(values, draw) : body}</div>
           ${summary && form ? html`<div class="summary">${summary(values, draw)}</div>` : nothing}
