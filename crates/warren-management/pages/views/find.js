@@ -146,10 +146,11 @@ function results(search, refresh) {
 
 /** @param {string} vhost
  * @param {string[]} names */
-const queueLinks = (vhost, names) => [
-  names.slice(0, NAMES_MAX).map((name, index) => html`${index > 0 ? ", " : ""}<a class="user-key" href=${href(["queues", vhost, name])}><b>${escapeInvisible(name)}</b></a>`),
-  names.length > NAMES_MAX ? ` and ${count(names.length - NAMES_MAX)} more` : nothing,
-];
+function queueLinks(vhost, names) {
+  const links = names.map((name, index) => html`${index > 0 ? ", " : ""}<a class="user-key" href=${href(["queues", vhost, name])}><b>${escapeInvisible(name)}</b></a>`);
+  const rest = links.splice(NAMES_MAX);
+  return [links, rest.length > 0 ? html` <details class="rest"><summary>and ${count(rest.length)} more</summary>${rest}</details>` : nothing];
+}
 
 /** @param {any} match */
 const lastDeath = (match) => match.properties.headers?.["x-death"]?.[0];
