@@ -94,7 +94,7 @@ def test_no_column_or_button_is_beyond_the_edge(window, crowded, screen, scheme)
         picture(page, address)
         if beyond := page.evaluate(OVERFLOWING):
             found[address.replace(LONG, "")] = beyond
-    assert found == {}
+    assert not found, found
 
 
 @pytest.mark.parametrize(("screen", "scheme"), [(LAPTOP, "dark"), (PHONE, "light")], ids=["laptop", "phone"])

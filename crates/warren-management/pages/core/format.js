@@ -91,3 +91,7 @@ export const plural = (number, item, many = `${item}s`) => `${count(number)} ${n
 /** Formats the value of an argument or property on one line.
  * @param {unknown} value */
 export const formatValue = (value) => (typeof value === "string" ? value : stringify(value));
+
+/** Formats a client's address. A link that runs inside the broker has a name instead, and no port.
+ * @param {{ peer_host: string, peer_port: number }} connection */
+export const peerAddress = ({ peer_host, peer_port }) => (peer_port ? `${peer_host}:${peer_port}` : peer_host);
