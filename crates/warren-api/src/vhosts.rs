@@ -99,6 +99,8 @@ objects! {
         pub vhosts: BTreeMap<String, Limits>,
         /// By user, the usage of `max-connections` and `max-channels`. Without the `monitoring` tag, only the caller's.
         pub users: BTreeMap<String, Limits>,
+        /// Whether all nodes have reported their connections. If not, connections and channels are unknown, and omitted.
+        pub has_connections: bool,
     }
 
     /// The limits of a user.

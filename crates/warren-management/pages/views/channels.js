@@ -2,7 +2,7 @@
 // The channels of all connections.
 
 import { html } from "../vendor/lit-html/lit-html.js";
-import { count } from "../core/format.js";
+import { count, peerAddress } from "../core/format.js";
 import { href } from "../core/route.js";
 import { badge, empty, head, loaded } from "../ui/parts.js";
 import { pager, searchField, table } from "../ui/table.js";
@@ -10,7 +10,7 @@ import { listPath } from "./exchanges.js";
 
 /** @type {import("../ui/table.js").Column<any>[]} */
 export const channelColumns = [
-  { key: "connection", label: "Connection", sort: "name", cell: ({ connection_details: { name, peer_host, peer_port } }) => html`<a href=${href(["connections", name])} title=${name}><b>${peer_host}:${peer_port}</b></a>` },
+  { key: "connection", label: "Connection", sort: "name", cell: ({ connection_details: peer }) => html`<a href=${href(["connections", peer.name])} title=${peer.name}><b>${peerAddress(peer)}</b></a>` },
   { key: "number", label: "Channel", sort: "number", number: true, cell: ({ number }) => number },
   { key: "user", label: "User name", sort: "user", wide: true, cell: ({ user }) => user },
   { key: "mode", label: "Mode", wide: true, cell: ({ confirm, transactional }) => (confirm ? badge("confirm") : transactional ? badge("transactional") : "–") },

@@ -3,7 +3,7 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { hasTag } from "../core/access.js";
-import { UNKNOWN, bytes, count, plural, time } from "../core/format.js";
+import { UNKNOWN, bytes, count, peerAddress, plural, time } from "../core/format.js";
 import { href, path } from "../core/route.js";
 import { Selection, openBulkDialog } from "../ui/bulk.js";
 import { connectionFields } from "../ui/finder.js";
@@ -53,7 +53,7 @@ export function connections(context) {
   };
   /** @type {import("../ui/table.js").Column<any>[]} */
   const all = [
-    { key: "name", label: "Name", sort: "user_provided_name|name", cell: ({ name, user_provided_name, peer_host, peer_port }) => html`<a href=${href(["connections", name])} title=${name}><b>${user_provided_name || `${peer_host}:${peer_port}`}</b></a>${user_provided_name ? html`<small>${peer_host}:${peer_port}</small>` : nothing}` },
+    { key: "name", label: "Name", sort: "user_provided_name|name", cell: ({ name, user_provided_name, peer_host, peer_port }) => html`<a href=${href(["connections", name])} title=${name}><b>${user_provided_name || peerAddress({ peer_host, peer_port })}</b></a>${user_provided_name && peer_port ? html`<small>${peer_host}:${peer_port}</small>` : nothing}` },
     { key: "user", label: "User name", sort: "user", cell: ({ user, vhost }) => html`${user}${vhost === "/" ? nothing : html` <small>${vhost}</small>`}` },
     { key: "state", label: "State", sort: "state", wide: true, cell: connectionState },
     { key: "protocol", label: "Protocol", wide: true, cell: ({ protocol }) => protocol },

@@ -2,7 +2,7 @@
 // The list of consumers.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { count, duration } from "../core/format.js";
+import { count, duration, peerAddress } from "../core/format.js";
 import { href } from "../core/route.js";
 import { badge, empty, head, loaded, state } from "../ui/parts.js";
 import { pager, searchField, table } from "../ui/table.js";
@@ -27,8 +27,8 @@ function mode(consumer) {
 
 /** @param {any} consumer */
 function connection({ channel_details: { connection_name, user_provided_name, peer_host, peer_port, user } }) {
-  const address = `${peer_host}:${peer_port}`;
-  return html`<a href=${href(["connections", connection_name])}>${user_provided_name || address}</a><small>${user_provided_name ? `${address}, ` : ""}user ${user}</small>`;
+  const address = peerAddress({ peer_host, peer_port });
+  return html`<a href=${href(["connections", connection_name])}>${user_provided_name || address}</a><small>${user_provided_name && peer_port ? `${address}, ` : ""}user ${user}</small>`;
 }
 
 /** @param {any} consumer */

@@ -32,7 +32,7 @@ const USAGE_PATH = "/warren/limit-usage";
  * @returns {number | null} */
 function counted(usage, kind, owner, limit) {
   const owners = usage?.[`${kind}s`];
-  if (!owners || EFFECTS[limit]) return null;
+  if (!owners || EFFECTS[limit] || (limit !== "max-queues" && !usage.has_connections)) return null;
   return (Object.hasOwn(owners, owner) ? owners[owner][limit] : null) ?? 0;
 }
 

@@ -130,7 +130,7 @@ export function queue(context) {
     if (tab() === "scheduled") return scheduled.view(queue);
     scheduled.invalidate();
     if (tab() === "groups") return groups.view(queue, responses[0]);
-    return tab() === "stream" ? streamTab(queue, responses) : overview(queue, responses);
+    return tab() === "stream" ? streamTab(context, queue, responses) : overview(queue, responses);
   };
   /** A history outlasts its queue. @param {unknown} queue */
   const showsDeletedQueue = (queue) => tab() === "history" && queue instanceof ApiError && queue.status === 404;

@@ -6,7 +6,7 @@ import { ApiError } from "../core/api.js";
 import { UNKNOWN, bytes, count } from "../core/format.js";
 import { href, path } from "../core/route.js";
 import { card, empty, facts, loaded, pairs } from "../ui/parts.js";
-import { table } from "../ui/table.js";
+import { pager, table } from "../ui/table.js";
 import { activity } from "./consumers.js";
 
 /** @typedef {import("../ui/table.js").Column<any>} Column */
@@ -89,9 +89,10 @@ function withOtherProtocols(page, queue, status) {
   return { items: items.slice(0, MAX_ROWS), total_count: page.total_count + others.length };
 }
 
-/** @param {any} queue
+/** @param {import("../app.js").Context} context
+ * @param {any} queue
  * @param {any[]} responses to `streamPaths` */
-export const streamTab = (queue, [status, publishers, consumers, tracking]) => html`
+export const streamTab = (context, queue, [status, publishers, consumers, tracking]) => html`
   ${loaded(status, () => facts([
     ["First offset", offset(status.first_offset)],
     ["Last offset", offset(status.last_offset)],
@@ -100,7 +101,7 @@ export const streamTab = (queue, [status, publishers, consumers, tracking]) => h
     ["Segment files", count(status.segments)],
   ]))}
   ${consumersCard(withOtherProtocols(consumers, queue, status), "stream")}
-  ${storedOffsetsCard(tracking, status)}
+  ${storedOffsetsCard(context, tracking, status)}
   ${publishersCard(publishers, "stream")}
 `;
 
@@ -118,19 +119,22 @@ export const consumersCard = (response, subject) => clientsCard("consumers", CON
  * @param {any} response
  * @param {Subject} subject */
 function clientsCard(kind, columns, id, response, subject) {
-  const content = loaded(response, ({ items, total_count }) => html`${table({
+  const content = loaded(response, ({ items }) => table({
     label: `stream ${kind}`,
     columns: columns.filter(({ key }) => key !== subject),
     rows: items,
     key: (item) => `${item.connection_details.name} ${item[id]}`,
     empty: empty(kind === "consumers" ? "No consumers" : "No stream protocol publishers"),
-  })}${truncationNote(total_count)}`);
-  return card(`Stream ${kind}`, content);
+  }));
+  const [list, which] = kind === "consumers" ? ["consumers", "with the greatest lag"] : ["connections", "listed first"];
+  const note = response?.total_count > MAX_ROWS ? html`${count(MAX_ROWS)} of ${count(response.total_count)}, those ${which}. <a href=${href([list], list === "connections" ? { search: "stream" } : {})}><b>List all ${list}</b></a>` : nothing;
+  return card(`Stream ${kind}`, content, { note });
 }
 
-/** @param {any} tracking
+/** @param {import("../app.js").Context} context
+ * @param {any} tracking
  * @param {any} status */
-function storedOffsetsCard(tracking, status) {
+function storedOffsetsCard(context, tracking, status) {
   if (tracking instanceof ApiError && tracking.status === 401) return card("Stored offsets", empty("No access", "Stored offsets require read permission on the stream."));
   /** @type {Column[]} */
   const columns = [
@@ -140,9 +144,10 @@ function storedOffsetsCard(tracking, status) {
   ];
   return card("Stored offsets", loaded(tracking, ({ offsets }) => {
     const rows = Object.entries(offsets);
-    return html`${table({ label: "stored offsets", columns, rows: rows.slice(0, MAX_ROWS), key: ([name]) => name, empty: empty("No stored offsets") })}${truncationNote(rows.length)}`;
+    const page_count = Math.ceil(rows.length / MAX_ROWS);
+    const page = Math.max(Math.min(Number(context.route.params.get("page") ?? 1), page_count), 1);
+    const position = { page, page_count, page_size: MAX_ROWS, filtered_count: rows.length, total_count: rows.length };
+    return html`${page_count > 1 ? pager(position, "stored offset", context.set) : nothing}
+      ${table({ label: "stored offsets", columns, rows: rows.slice((page - 1) * MAX_ROWS, page * MAX_ROWS), key: ([name]) => name, empty: empty("No stored offsets") })}`;
   }));
 }
-
-/** @param {number} total */
-const truncationNote = (total) => (total > MAX_ROWS ? html`<p class="note">${count(total)} total</p>` : nothing);

@@ -57,7 +57,9 @@ impl ApiRequest<'_> {
             let queues = directory.queues(vhost).filter(|queue| !is_internal_queue(queue.name)).count();
             add_usage(&mut usage.vhosts, vhost, MAX_QUEUES, queues);
         }
-        for connection in self.admin.all_connections(false).await {
+        let listing = self.admin.connection_listing(false).await;
+        usage.has_connections = listing.unresponsive.is_empty();
+        for connection in listing.value.into_iter().filter(|_| listing.unresponsive.is_empty()) {
             if can_see(&connection.vhost) {
                 add_usage(&mut usage.vhosts, &connection.vhost, MAX_CONNECTIONS, 1);
             }
