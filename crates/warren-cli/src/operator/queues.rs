@@ -9,6 +9,7 @@ use super::alter::{AlterArguments, alter};
 use super::api::{Failure, WriteMethod, decode, encode};
 use super::explain_queue::explain;
 use super::history::{DeletedArguments, UndeleteArguments, list_deleted, undelete, undo};
+use super::manage::delete_at;
 use super::messages::delayed_note;
 use super::queue_target::QueueTarget;
 use super::table::{Table, or_dash};
@@ -116,9 +117,9 @@ pub(crate) fn queues(arguments: &QueuesArguments) -> Result<(), Failure> {
         Some(Queues::Bind(binding)) => binding.bind(Destination::Queue),
         Some(Queues::Unbind(binding)) => binding.unbind(Destination::Queue),
         Some(Queues::Delete { if_empty, if_unused, target }) => {
-            let path = format!("{}?if-empty={if_empty}&if-unused={if_unused}", target.own_path());
+            let path = format!("{}?if-empty={if_empty}&if-unused={if_unused}&force=true", target.own_path());
             let api = target.connection.api()?;
-            undo::delete_queue(&api, target, || super::manage::delete_at(&api, &path))
+            undo::delete_queue(&api, target, || delete_at(&api, &path))
         }
         Some(Queues::Deleted(arguments)) => list_deleted(arguments),
         Some(Queues::Undelete(arguments)) => undelete(arguments),

@@ -6,7 +6,8 @@ use warren_types::uri::unescape;
 /// Describes the object at an API path. Returns `None` if the path names no object.
 pub(super) fn object_at(path: &str, reason: &str) -> Option<String> {
     let path = path.split('?').next()?.strip_prefix("/api/")?;
-    let segments = path.strip_prefix("warren/").unwrap_or(path).split('/').map(unescape);
+    let path = path.strip_prefix("warren/").unwrap_or(path);
+    let segments = path.strip_prefix("preview/").unwrap_or(path).split('/').map(unescape);
     let segments: Vec<String> = segments.collect::<Result<_, _>>().ok()?;
     let segments: Vec<&str> = segments.iter().map(String::as_str).collect();
     let (vhost, object) = match segments.as_slice() {

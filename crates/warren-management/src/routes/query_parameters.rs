@@ -105,6 +105,7 @@ pub(super) const DELETE_QUEUE: &[QueryParameter] = &[IF_UNUSED, IF_EMPTY];
 pub(super) const PREVIEW_DELETE_QUEUE: &[QueryParameter] = &[
     IF_UNUSED,
     IF_EMPTY,
+    ("force", "boolean", "Keep the plan of an empty queue valid if messages arrive."),
     (
         "with",
         "array",

@@ -98,7 +98,7 @@ impl ApiRequest<'_> {
         let plan = || async move {
             let mut plan = self.plan([Subject::Permissions(user.to_owned())]).await?;
             let text = |key: &str| self.body.text(key).map(Option::unwrap_or_default);
-            let exchange = exchange.unwrap_or(text("exchange")?);
+            let exchange = exchange.map_or_else(|| text("exchange"), Ok)?;
             plan.select([format!(
                 "the permissions of user '{user}' on exchange '{exchange}' in vhost '{vhost}'"
             )]);

@@ -25,6 +25,8 @@ impl ApiRequest<'_> {
         change: NodeChange,
     ) -> Result<Reply, ApiError> {
         let plan = || async move {
+            // Without a majority, the reason for a refusal is more useful than the timeout of the plan.
+            self.admin.check_node_change(name, change)?;
             let mut plan = self.plan(Vec::<Subject>::new()).await?;
             let id = self.admin.check_node_change(name, change)?;
             let nodes = self.admin.nodes();

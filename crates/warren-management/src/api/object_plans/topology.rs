@@ -27,6 +27,8 @@ impl ApiRequest<'_> {
             }
             plan.select([format!("queue '{name}' in vhost '{vhost}'")]);
             plan.identify_request(&(if_empty, if_unused));
+            // The client accepts the loss of messages that arrive after the preview of an empty queue.
+            plan.preview.removes_data |= self.flag("force") && !if_empty;
             if let Some(consumers) = queue.consumers.filter(|consumers| *consumers > 0) {
                 let outcome = if if_unused { "so it is not deleted" } else { "which the deletion cancels" };
                 plan.warn(format!("the queue has {}, {outcome}", plural(consumers, "consumer")));
