@@ -57,9 +57,9 @@ impl ApiRequest<'_> {
             let queues = directory.queues(vhost).filter(|queue| !is_internal_queue(queue.name)).count();
             add_usage(&mut usage.vhosts, vhost, MAX_QUEUES, queues);
         }
-        let listing = self.admin.connection_listing(false).await;
-        usage.has_connections = listing.unresponsive.is_empty();
-        for connection in listing.value.into_iter().filter(|_| listing.unresponsive.is_empty()) {
+        let connections = self.admin.connection_listing(false).await.complete();
+        usage.has_connections = connections.is_some();
+        for connection in connections.unwrap_or_default() {
             if can_see(&connection.vhost) {
                 add_usage(&mut usage.vhosts, &connection.vhost, MAX_CONNECTIONS, 1);
             }
