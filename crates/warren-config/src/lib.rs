@@ -46,7 +46,7 @@ pub use self::rabbitmq::{
     AdoptedSettings, KeyClass, enabled_plugins_file, enabled_plugins_variable, log_level_named, schema_keys,
 };
 use self::reader::{Reader, default_of};
-pub use self::settings::{Arity, Privacy, SECTIONS, SETTINGS, Section, Setting};
+pub use self::settings::{Arity, Privacy, SECTIONS, SETTINGS, Section, Setting, suggestion};
 use self::sources::Sources;
 pub use self::sources::{DEFAULT_FILE, Environment, Flags};
 

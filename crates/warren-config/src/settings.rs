@@ -168,10 +168,7 @@ impl Setting {
 }
 
 /// Returns the candidate that is most similar to `unknown`, if it is similar enough to be a typo.
-pub(crate) fn suggestion<'a>(
-    unknown: &str,
-    candidates: impl IntoIterator<Item = &'a str>,
-) -> Option<&'a str> {
+pub fn suggestion<'a>(unknown: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let near = unknown.to_ascii_lowercase().replace('-', "_");
     candidates
         .into_iter()

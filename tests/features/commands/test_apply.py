@@ -4,119 +4,23 @@ import copy
 import json
 import lzma
 import random
-import uuid
 from pathlib import Path
 
 import pytest
-from kit import amqp
 from kit.http import http
 from kit.wait import eventually
 
+from .definitions import Place, binding, exchange, queue, random_document, some
+
 RECORDING = Path(__file__).parents[2] / "protocols/compare/recordings/api.json.xz"
 LISTS = ("queues", "exchanges", "bindings", "policies", "parameters")
-EXCHANGES = [
-    {"name": "x0", "type": "direct", "arguments": {"alternate-exchange": "amq.fanout"}},
-    {"name": "x1", "type": "topic", "auto_delete": True},
-    {"name": "x2", "type": "headers", "internal": True},
-]
-
-
-class Place:
-    """A virtual host and the commands that act on it."""
-
-    def __init__(self, node, run):
-        def is_upgraded():
-            upgrade = http(node, "GET", "/warren/upgrade")[1]
-            return upgrade["enabled_format"] == upgrade["supported_format"]
-
-        eventually(is_upgraded, "the node has announced its format")
-        self.node, self.run, self.vhost = node, run, f"apply-{uuid.uuid4().hex[:6]}"
-        assert http(node, "PUT", f"/vhosts/{self.vhost}", {})[0] == 201
-        self.client = amqp.Client(*node.address).login(vhost=self.vhost)
-        self.client.confirm_channel(1)
-
-    def __call__(self, command, document, flags="", status=0, is_scoped=True):
-        scope = f"-p {self.vhost}" if is_scoped else ""
-        line = f"warren definitions {command} - {scope} --timeout 60 {flags}"
-        done = self.run(line, stdin=json.dumps(document))
-        assert done.status == status, done
-        return done
-
-    def converge(self, document, flags="", **options):
-        self("apply", document, flags, **options)
-        assert self("diff", document, flags, **options).out.startswith("no differences\n")
-
-    def export(self):
-        return http(self.node, "GET", f"/definitions/{self.vhost}")[1]
-
-    def names(self, collection):
-        listed = http(self.node, "GET", f"/{collection}/{self.vhost}")[1]
-        return {one["name"] for one in listed if one["name"] and not one["name"].startswith("amq.")}
-
-    def arguments(self, name):
-        return http(self.node, "GET", f"/queues/{self.vhost}/{name}")[1]["arguments"]
-
-    def publish(self, name, count):
-        self.client.publish_confirmed(1, "", name, *[b"%d" % number for number in range(count)])
+KEYLESS = {"source": "post", "destination": "jobs", "destination_type": "queue"}
 
 
 @pytest.fixture
 def place(node, run):
-    made = Place(node, run)
-    yield made
-    made.client.close()
-    assert http(node, "DELETE", f"/vhosts/{made.vhost}")[0] == 204
-
-
-def queue(name, **arguments):
-    return {"name": name, "arguments": {f"x-{k.replace('_', '-')}": v for k, v in arguments.items()}}
-
-
-def binding(source, destination, key="", kind="queue"):
-    return {"source": source, "destination": destination, "destination_type": kind, "routing_key": key}
-
-
-def some(rng, entries):
-    return {key: value for key, value in entries.items() if rng.random() < 0.5}
-
-
-def random_document(rng):
-    queues = []
-    for number in rng.sample(range(5), rng.randint(1, 4)):
-        kind = rng.choice(["classic", "quorum"])
-        arguments = {
-            "x-message-ttl": rng.choice([1000, 2000.0]),
-            "x-max-length": rng.randint(1, 3),
-            "x-overflow": rng.choice(["drop-head", "reject-publish"]),
-            "x-dead-letter-exchange": "amq.fanout",
-        } | ({"x-delivery-limit": rng.randint(1, 3)} if kind == "quorum" else {})
-        queues.append({"name": f"q{number}", "type": kind, "arguments": some(rng, arguments)})
-    exchanges = rng.sample(EXCHANGES, rng.randint(1, 3))
-    sources = ["amq.topic", *(one["name"] for one in exchanges)]
-    ends = [(one["name"], "queue") for one in queues] + [(one["name"], "exchange") for one in exchanges]
-    bindings = [
-        binding(rng.choice(sources), name, rng.choice("ab"), kind) | {"arguments": some(rng, {"n": 1})}
-        for name, kind in rng.choices(ends, k=5)
-    ]
-
-    def policy():
-        definition = {"max-length-bytes": rng.randint(1, 3) * 1000}
-        return {"pattern": rng.choice(["q", "[12]"]), "priority": rng.randint(0, 1), "definition": definition}
-
-    parameters = {
-        ("operator_policy", "cap"): policy(),
-        ("vhost-limits", "limits"): {"max-queues": rng.randint(50, 52)},
-    }
-    return {
-        "queues": queues,
-        "exchanges": exchanges,
-        "bindings": bindings,
-        "policies": [{"name": name} | policy() for name in rng.sample("abc", rng.randint(0, 2))],
-        "parameters": [
-            {"component": component, "name": name, "value": value}
-            for (component, name), value in some(rng, parameters).items()
-        ],
-    }
+    with Place(node, run) as made:
+        yield made
 
 
 def summary(document):
@@ -207,7 +111,7 @@ def test_no_intermediate_state_drops_messages(place):
 @pytest.mark.parametrize(
     ("entries", "text"),
     [
-        ({"queues": [queue("jobs", note="new")]}, "'x-note' is not a queue argument that can be altered"),
+        ({"queues": [queue("jobs", max_lenght=1)]}, "'x-max-lenght' is not a queue argument"),
         ({"queues": [queue("jobs", note="old") | {"durable": False}]}, "durable is fixed"),
         ({"exchanges": [{"name": "post", "type": "fanout"}]}, "cannot alter exchange 'post'"),
         ({"exchanges": [{"name": "later", "type": "x-delayed-message"}]}, "x-delayed-type"),
@@ -215,10 +119,17 @@ def test_no_intermediate_state_drops_messages(place):
         ({"queues": [queue("a", queue_type="classic") | {"type": "quorum"}]}, "contradicts"),
         ({"queues": [queue("a") | {"type": "qourum"}]}, "unknown type 'qourum'"),
         ({"queus": [queue("a")]}, "unknown list 'queus'"),
+        ({"exchanges": [{"name": "post"}]}, "'post' has no type"),
+        ({"queues": [queue("a") | {"autoDelete": True}]}, "did you mean 'auto_delete'?"),
+        ({"queues": [{"name": "a", "args": {"x-max-length": 1}}]}, "did you mean 'arguments'?"),
+        ({"queues": [queue("a") | {"x-max-length": 1}]}, "move it into 'arguments'"),
+        ({"bindings": [KEYLESS | {"routingKey": "job"}]}, "did you mean 'routing_key'?"),
+        ({"bindings": [KEYLESS]}, "has no routing_key"),
+        ({"bindings": [binding("post", "jbos")]}, "no queue 'jbos'"),
     ],
 )
 def test_a_file_that_cannot_be_applied_changes_nothing(place, entries, text):
-    place.converge({"queues": [queue("jobs", note="old")], "exchanges": [{"name": "post"}]})
+    place.converge({"queues": [queue("jobs", note="old")], "exchanges": [exchange("post")]})
     before = place.export()
     document = {"policies": [{"name": "p", "pattern": "x", "definition": {"max-length": 1}}], **entries}
     for command, flags in ("diff", ""), ("apply", "--dry-run"), ("apply", "--force"):
@@ -243,11 +154,11 @@ def test_pruning_spares_runtime_objects_and_the_exchanges_that_they_use(place):
         binding("up", "federation: up -> b B", kind="exchange"),
         binding("federation: up -> b B", "federation: up -> b"),
     ]
-    exchanges = [{"name": name} for name in (*used, "old")]
+    exchanges = [exchange(name) for name in (*used, "old")]
     place.converge(
         {
             "queues": [*spared, queue("jobs"), queue("stale")],
-            "exchanges": [*exchanges, {"name": "federation: up -> b B", "arguments": link}],
+            "exchanges": [*exchanges, exchange("federation: up -> b B") | {"arguments": link}],
             "bindings": [*kept, binding("old", "jobs"), binding("events", "stale")],
         }
     )
@@ -340,7 +251,7 @@ def test_users_and_parameters_are_compared_without_printing_secrets(place):
         for secret, count in ("hunter1", 7), ("hunter2", 3):
             shown = place("diff", document(secret), "-o json", status=1, is_scoped=False).out
             assert json.loads(shown)["difference_count"] == count, shown
-            shown += place("apply", document(secret), is_scoped=False).out
+            shown += place("apply", document(secret), "--force", is_scoped=False).out
             assert "hunter" not in shown and "password" in shown
             place("diff", document(secret), is_scoped=False)
         place.converge({"users": [{"name": name, "tags": "monitoring"}]}, is_scoped=False)

@@ -167,14 +167,16 @@ def test_an_import_previews_new_queues_and_policies_together(place):
     place.publish(3)
     http(place.node, "PUT", f"/vhosts/{place.vhost}", {"default_queue_type": "quorum"})
     document = {
-        "queues": [{"name": "new"}, {"name": "new", "arguments": {"x-expires": 9}}, {"name": "jobs"}],
+        "queues": [{"name": "new"}, {"name": "jobs"}],
         "policies": [{"name": "cap", "pattern": ".*", "definition": {"max-length": 1}}],
     }
     done = place("warren definitions import - --dry-run -o json", stdin=json.dumps(document))
     changed, created = json.loads(done.out)["groups"]
     assert (changed["queues"], created["action"], created["queues"]) == (["jobs"], "create", ["new"])
     assert (place.policies(), http(place.node, "GET", f"/queues/{place.vhost}/new")[0]) == ([], 404)
-    done = place("warren definitions import -", stdin=json.dumps(document))
+    done = place.run(f"warren definitions import - -p {place.vhost}", stdin=json.dumps(document))
+    assert (done.status, place.policies()) == (1, []) and "--force" in done.err
+    done = place("warren definitions import - --force", stdin=json.dumps(document))
     assert done.out == "" and place.warning("the length limit drops 2 messages") in done.err
     real = json.loads(place("warren queues explain new -o json").out)["settings"]
     previewed = {setting["name"]: setting["after"] for setting in created["settings"]}

@@ -25,7 +25,9 @@ use warren_types::{FieldTable, NodeId, QueueSpec, ShardId};
 pub use warren_api::calls::{Attempt, NodeStatus, ProcessStats, ReplicaLag};
 pub use warren_catalogue::is_stream;
 pub use warren_catalogue::{Alteration, OLD_DECLARATIONS_MAX};
-pub use warren_catalogue::{Pattern, PolicyScope, RESTORED_AS, SHARD_COUNT_MAX, desired_arguments};
+pub use warren_catalogue::{
+    Pattern, PolicyScope, RESTORED_AS, SHARD_COUNT_MAX, desired_arguments, hash_password,
+};
 pub use warren_message::to_table as properties_table;
 pub use warren_proto::catalogue::{AlterQueue, OldDeclaration, Subject};
 pub use warren_proto::operate::UnshippedMessage;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use warren_api::{DefinitionsDiff, Difference, setting_text};
+use warren_api::{DefinitionsDiff, Difference, Preview, setting_text};
 
 use super::api::{Failure, WriteMethod, decode, encode};
 use super::manage::read_definitions;
@@ -21,7 +21,7 @@ pub(crate) struct DiffArguments {
     /// The definitions file; `-` means stdin.
     #[arg(required_unless_present = "prune")]
     file: Option<PathBuf>,
-    /// Consider only this virtual host, and the file's entries that name it or no virtual host.
+    /// Consider only this virtual host: all of a single-vhost export, or its part of a full export.
     #[arg(long, short = 'p', value_name = "NAME")]
     vhost: Option<String>,
     /// Also remove what the file lacks in the virtual host. With a regular expression, only objects whose names match.
@@ -37,7 +37,7 @@ pub(crate) struct ApplyArguments {
     /// Show the changes, and make none.
     #[arg(long)]
     dry_run: bool,
-    /// Apply the file even if that removes messages or history, or prunes queues that have consumers.
+    /// Apply the file even if that replaces a password, removes messages or history, or prunes queues that have consumers.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -106,9 +106,12 @@ fn describe(diff: &DefinitionsDiff) -> String {
         more => lines.push(format!("and {}", pluralize(more, "more difference"))),
     }
     let text: String = lines.iter().map(|line| escaped(line) + "\n").collect();
+    // The differences above are what is selected and overwritten.
+    let effect =
+        Preview { selected_count: 0, selected: Vec::new(), overwrites: Vec::new(), ..diff.preview.clone() };
     match diff.preview.queue_count {
         0 => text + &render_warnings(&diff.preview),
-        _ => format!("{text}\neffect on queues:\n{}", render(&diff.preview)),
+        _ => format!("{text}\neffect on queues:\n{}", render(&effect)),
     }
 }
 

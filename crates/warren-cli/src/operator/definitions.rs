@@ -7,14 +7,15 @@ use clap::Subcommand;
 use super::api::{Failure, WriteMethod, encode};
 use super::apply::{ApplyArguments, DiffArguments, apply, diff};
 use super::manage::{file_error, read_definitions};
-use super::preview::DryRun;
+use super::plan::{self, Consent};
+use super::plan_text::render;
 use super::{Connection, print_json};
 use crate::private_file::{make_private, write_private};
 
 /// The command line of `warren definitions`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Definitions {
-    /// Export definitions in RabbitMQ's JSON format.
+    /// Export definitions in RabbitMQ's JSON format, without the queues that belong to clients.
     Export {
         /// The output file; `-` means stdout.
         #[arg(default_value = "-")]
@@ -29,11 +30,15 @@ pub(crate) enum Definitions {
     Import {
         /// The input file; `-` means stdin.
         file: PathBuf,
-        /// Import a single-vhost export into this virtual host.
+        /// Import into this virtual host: all of a single-vhost export, or its part of a full export.
         #[arg(long, short = 'p', value_name = "NAME")]
         vhost: Option<String>,
-        #[command(flatten)]
-        dry_run: DryRun,
+        /// Show what the import would create, overwrite and lose, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+        /// Import the file even if that replaces a password, or removes messages or history.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         connection: Connection,
     },
@@ -45,13 +50,9 @@ pub(crate) enum Definitions {
 
 /// Runs `warren definitions`.
 pub(crate) fn definitions(command: &Definitions) -> Result<(), Failure> {
-    let path = |vhost: &Option<String>| match vhost {
-        Some(vhost) => format!("/api/definitions/{}", encode(vhost)),
-        None => "/api/definitions".to_owned(),
-    };
     match command {
         Definitions::Export { file, vhost, connection } => {
-            let document = connection.api()?.get(&path(vhost))?;
+            let document = with_path(vhost.as_deref(), |path| connection.api()?.get(path))?;
             if file == Path::new("-") {
                 make_private(std::io::stdout());
                 return print_json(&document);
@@ -60,13 +61,29 @@ pub(crate) fn definitions(command: &Definitions) -> Result<(), Failure> {
                 .map_err(|error| Failure::InvalidResponse(error.to_string()))?;
             write_private(file, &(text + "\n")).map_err(|error| file_error(file, &error))
         }
-        Definitions::Import { file, vhost, dry_run, connection } => {
-            let document = read_definitions(file)?;
-            dry_run.send(connection, WriteMethod::Post, &path(vhost), &document)?;
-            super::conflicts::warn(&connection.api()?, &path(vhost), vhost.as_deref(), &document);
-            Ok(())
+        Definitions::Import { file, vhost, dry_run, force, connection } => {
+            let (document, api) = (read_definitions(file)?, connection.api()?);
+            with_path(vhost.as_deref(), |path| match dry_run {
+                true => {
+                    let preview = plan::preview(&api, WriteMethod::Post, path, &document)?;
+                    connection.print(preview, |preview| render(&preview))
+                }
+                false => {
+                    plan::run(&api, WriteMethod::Post, path, &document, Consent::from_force(*force)).map(drop)
+                }
+            })
         }
         Definitions::Diff(arguments) => diff(arguments),
         Definitions::Apply(arguments) => apply(arguments),
     }
+}
+
+/// Sends a request to the path of the definitions. The error for a missing virtual host names it by that path.
+fn with_path<T>(vhost: Option<&str>, send: impl FnOnce(&str) -> Result<T, Failure>) -> Result<T, Failure> {
+    let path =
+        format!("/api/definitions{}", vhost.map(|vhost| format!("/{}", encode(vhost))).unwrap_or_default());
+    send(&format!("{path}?strict=true")).map_err(|failure| match failure {
+        Failure::NotFound { reason, .. } => Failure::NotFound { path, reason },
+        other => other,
+    })
 }

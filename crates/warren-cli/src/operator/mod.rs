@@ -10,7 +10,6 @@ mod apply;
 pub(crate) mod backup;
 pub(crate) mod check;
 mod compact;
-mod conflicts;
 mod definitions;
 mod doctor;
 pub(crate) mod explain_access;

@@ -12,6 +12,7 @@ mod apply;
 mod check;
 mod commands;
 mod dangling;
+mod document;
 mod errors;
 mod execute;
 mod export;
@@ -48,6 +49,8 @@ use crate::response::reply::Reply;
 
 /// The prefix of names that are reserved for the broker.
 const RESERVED_PREFIX: &str = "amq.";
+/// The query parameter with which Warren's own commands and the management UI use RabbitMQ's routes.
+const STRICT: &str = "strict";
 
 /// One step of an import, which creates or updates one object.
 enum Step {
@@ -90,13 +93,17 @@ enum Step {
 impl ApiRequest<'_> {
     /// Imports the definitions of the whole cluster, or of one virtual host.
     pub(crate) async fn import(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
-        self.import_on(Occasion::Request, vhost).await
-    }
-
-    /// Returns what an import would do to queues.
-    pub(crate) async fn preview_import(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
-        let (steps, _) = self.plan_import(Occasion::Request, vhost).await?;
-        Ok(Reply::document(&self.preview(self.commands_of(&steps)?).await?))
+        let is_dry_run = self.flag("dry_run") && !self.is_preview();
+        match (self.flag(STRICT), is_dry_run) {
+            (true, true) => {
+                Err(ApiError::BadRequest("strict and dry_run conflict; request a preview".to_owned()))
+            }
+            (true, false) => self.import_strictly(vhost).await,
+            (false, _) => {
+                let import = self.import_on(Occasion::Request, vhost);
+                self.planned_if_asked(|| self.plan_tolerant_import(vhost), import).await
+            }
+        }
     }
 
     async fn import_on(&self, occasion: Occasion, vhost: Option<&str>) -> Result<Reply, ApiError> {
@@ -121,6 +128,16 @@ impl ApiRequest<'_> {
         }
         let mut steps = read(self.links, self.body, vhost)
             .map_err(|first| errors::all(self.links, self.body, vhost, first))?;
+        let missing = self.missing_fields(vhost);
+        match occasion {
+            Occasion::Request if !missing.is_empty() => return Err(errors::combine(missing)),
+            // The restart may be an upgrade from a release that has accepted the file.
+            Occasion::Request | Occasion::Startup => {
+                for error in missing {
+                    tracing::warn!(error, "using a default for a field that the definitions lack");
+                }
+            }
+        }
         self.keep_policy_reach(occasion, &mut steps);
         self.keep_queue_types(&mut steps)?;
         let exceeded_limits = Exporter::of(self.body).lift_exceeded_limits(&mut steps);

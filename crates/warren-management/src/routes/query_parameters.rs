@@ -241,9 +241,18 @@ pub(super) const IMPORT: &[QueryParameter] = &[
     ("dry_run", "boolean", "Validate the definitions without importing them."),
     SKIP_DANGLING,
     REPORT_EFFECT,
+    STRICT,
+    ("force", "boolean", "With `strict`, accept a loss or a replaced password. Otherwise that returns 409."),
 ];
 
-pub(super) const PREVIEW_IMPORT: &[QueryParameter] = &[SKIP_DANGLING];
+const STRICT: QueryParameter = ("strict", "boolean", "Read the file as `warren definitions` does.");
+
+pub(super) const EXPORT: &[QueryParameter] =
+    &[("strict", "boolean", "Omit auto-delete and server-named queues, which belong to clients.")];
+
+pub(super) const PREVIEW_IMPORT: &[QueryParameter] = &[SKIP_DANGLING, STRICT];
+
+pub(super) const DIFF: &[QueryParameter] = &[SKIP_DANGLING];
 
 const FORCE: QueryParameter =
     ("force", "boolean", "Make the change even if it removes data. Otherwise that returns 409.");

@@ -9,9 +9,10 @@ use warren_broker::RABBITMQ_VERSION;
 use warren_broker::admin::{BindingInfo, Hashing, is_internal_queue};
 use warren_broker::interfaces::links::is_shovel_queue;
 
+use super::document::belongs_to_client;
 use super::hashing::order_by_ring;
-use super::is_system_exchange;
 use super::round_trip::{encode_if_lossy, keep_classic};
+use super::{STRICT, is_system_exchange};
 use crate::api::ApiRequest;
 use crate::api::access::permissions::describe_permission;
 use crate::api::access::topic_permissions::describe_topic_permission;
@@ -63,6 +64,7 @@ impl ApiRequest<'_> {
                 self.admin.vhost_metadata(&name).map(|metadata| (name, metadata.default_queue_type))
             })
             .collect();
+        let is_strict = self.flag(STRICT);
         // Defer building these lists, because they can be very long.
         let build = move || {
             let bindings = reader.bindings(vhost.as_deref());
@@ -73,6 +75,7 @@ impl ApiRequest<'_> {
                 .filter(|spec| spec.exclusive.is_none() && !is_internal_queue(&spec.name))
                 // No shovel would consume from the imported copy of its queue, which would grow without limit.
                 .filter(|spec| !is_shovel_queue(&spec.name, &spec.arguments))
+                .filter(|spec| !(is_strict && belongs_to_client(spec)))
                 .collect();
             definitions.queues.extend(shared.iter().map(|spec| QueueDefinition {
                 vhost: exported(&spec.vhost),

@@ -11,7 +11,7 @@ use crate::api::ApiRequest;
 use crate::error::ApiError;
 use crate::request::body::Object;
 
-const CONSISTENT: &str = "x-consistent-hash";
+pub(super) const CONSISTENT: &str = "x-consistent-hash";
 const MODULUS: &str = "x-modulus-hash";
 
 /// Reads the hashing of an exchange. `None` stands for that of a new exchange.
@@ -93,7 +93,7 @@ pub(super) fn is_hashed(exchange: &ExchangeInfo) -> bool {
     routes_as(exchange, CONSISTENT) || routes_as(exchange, MODULUS)
 }
 
-fn routes_as(exchange: &ExchangeInfo, kind: &str) -> bool {
+pub(super) fn routes_as(exchange: &ExchangeInfo, kind: &str) -> bool {
     match exchange.kind.as_str() {
         "x-delayed-message" => {
             exchange.arguments.inner().get("x-delayed-type").and_then(table::bytes) == Some(kind.as_bytes())

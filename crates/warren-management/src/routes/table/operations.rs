@@ -42,29 +42,33 @@ pub(super) static ROUTES: &[Route] = routes! {
 
     // Definitions, backups and migration
     /// Export definitions
-    GET "/api/definitions" | "/api/all-configuration" [Administrator] Ignored AuditedRead -> Object(Definitions)
+    GET "/api/definitions" | "/api/all-configuration" [Administrator] Ignored AuditedRead ?EXPORT -> Object(Definitions)
         => call!(|api| api.definitions(None));
     /// Import definitions
+    #[planned]
     POST "/api/definitions" | "/api/all-configuration"
         [Administrator] Definitions(ImportRequest) AuditedUnlessDryRun ?IMPORT -> ObjectOrEmpty(ImportResult)
         => call!(|api| api.import(None).await);
     /// Export a vhost's definitions
-    GET "/api/definitions/{vhost}" | "/api/all-configuration/{vhost}" [Administrator, Vhost] Ignored AuditedRead
+    GET "/api/definitions/{vhost}" | "/api/all-configuration/{vhost}" [Administrator, Vhost] Ignored AuditedRead ?EXPORT
         -> Object(Definitions) => call!(|api, vhost| api.definitions(Some(vhost)));
     /// Import definitions into a vhost
+    #[planned]
     POST "/api/definitions/{vhost}" | "/api/all-configuration/{vhost}"
         [Administrator, Vhost] Definitions(ImportRequest) AuditedUnlessDryRun ?IMPORT
         -> ObjectOrEmpty(ImportResult) => call!(|api, vhost| api.import(Some(vhost)).await);
     /// Compare definitions with the cluster
-    POST "/api/warren/diff/definitions" [Administrator] Definitions(ImportRequest) Read ?PREVIEW_IMPORT
+    POST "/api/warren/diff/definitions" [Administrator] Definitions(ImportRequest) Read ?DIFF
         -> Object(DefinitionsDiff) => call!(|api| api.diff_definitions(None).await);
     /// Compare definitions with a vhost
     POST "/api/warren/diff/definitions/{vhost}" [Administrator, Vhost] Definitions(ImportRequest) Read ?DIFF_VHOST
         -> Object(DefinitionsDiff) => call!(|api, vhost| api.diff_definitions(Some(vhost)).await);
     /// Make the cluster match definitions
+    #[planned]
     POST "/api/warren/apply/definitions" [Administrator] Definitions(ImportRequest) AuditedUnlessDryRun ?APPLY
         -> Object(DefinitionsDiff) => call!(|api| api.apply_definitions(None).await);
     /// Make a vhost match definitions
+    #[planned]
     POST "/api/warren/apply/definitions/{vhost}" [Administrator, Vhost] Definitions(ImportRequest) AuditedUnlessDryRun
         ?APPLY_VHOST -> Object(DefinitionsDiff) => call!(|api, vhost| api.apply_definitions(Some(vhost)).await);
     /// Start a backup

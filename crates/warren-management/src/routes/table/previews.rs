@@ -24,8 +24,14 @@ pub(super) static ROUTES: &[Route] = routes! {
         -> Object(Preview) => call!(|api, vhost, queue| api.alter_queue(vhost, queue).await);
     /// Preview importing definitions
     POST "/api/warren/preview/definitions" [Administrator] Definitions(ImportRequest) Read ?PREVIEW_IMPORT
-        -> Object(Preview) => call!(|api| api.preview_import(None).await);
+        -> Object(Preview) => call!(|api| api.import(None).await);
     /// Preview importing definitions into a vhost
     POST "/api/warren/preview/definitions/{vhost}" [Administrator, Vhost] Definitions(ImportRequest) Read
-        ?PREVIEW_IMPORT -> Object(Preview) => call!(|api, vhost| api.preview_import(Some(vhost)).await);
+        ?PREVIEW_IMPORT -> Object(Preview) => call!(|api, vhost| api.import(Some(vhost)).await);
+    /// Preview applying definitions
+    POST "/api/warren/preview/apply/definitions" [Administrator] Definitions(ImportRequest) Read ?DIFF
+        -> Object(Preview) => call!(|api| api.apply_definitions(None).await);
+    /// Preview applying definitions to a vhost
+    POST "/api/warren/preview/apply/definitions/{vhost}" [Administrator, Vhost] Definitions(ImportRequest) Read
+        ?DIFF_VHOST -> Object(Preview) => call!(|api, vhost| api.apply_definitions(Some(vhost)).await);
 };

@@ -2,27 +2,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use warren_api::{Difference, SettingChange, Table};
 use warren_broker::admin::{
-    ParameterRecord, Password, UserInfo, UserLimits, VhostMetadata, desired_arguments,
+    ParameterRecord, Password, UserInfo, UserLimits, VhostMetadata, desired_arguments, hash_password,
 };
 
-use super::Plan;
 use super::objects::{self, BindingKey, Described, Identity, table};
+use super::{Changes, Mode};
 use crate::api::definitions::Step;
 use crate::api::limits::{describe_user_limits, describe_vhost_limits};
 use crate::api::vhosts::read_metadata;
 use crate::api::{ApiRequest, check_name};
 use crate::error::ApiError;
 
+/// The arguments that affect an exchange.
+const EXCHANGE_ARGUMENTS: [&str; 5] =
+    ["alternate-exchange", "hash-header", "hash-property", "x-delayed-type", "x-recent-history-length"];
+const DEFAULT_PASSWORD: &str = "guest";
+
 impl ApiRequest<'_> {
-    /// Adds the differences, steps and alterations to the plan.
+    /// Adds the differences, steps and alterations to the changes.
     pub(super) async fn compare(
         &self,
         steps: Vec<Step>,
         scope: Option<&str>,
-        plan: &mut Plan,
+        mode: Mode,
+        changes: &mut Changes,
     ) -> Result<(), ApiError> {
         let (stored, reader) = (self.stored_objects(scope), self.admin.reader());
         let compare = |(identity, fields): Described| {
@@ -32,12 +40,17 @@ impl ApiRequest<'_> {
         let users: BTreeMap<String, UserInfo> =
             self.admin.users().into_iter().map(|user| (user.name.clone(), user)).collect();
         let (mut default_types, mut bindings) = (BTreeMap::new(), BTreeMap::<_, BTreeSet<BindingKey>>::new());
-        let limits = self.compare_limits(steps.iter().chain(&plan.exceeded_limits));
+        let limits = self.compare_limits(steps.iter().chain(&changes.exceeded_limits));
         for step in steps {
             let difference = match &step {
                 Step::User { name, password, tags, limits } => {
                     check_name("user name", name)?;
-                    self.compare_user(name, users.get(name), password, tags, *limits)
+                    let stored = users.get(name);
+                    if let Some(user) = stored.filter(|user| self.replaces_password(user, password)) {
+                        changes.losses.push(format!("the password of user '{name}' is replaced"));
+                        changes.replaced.push(user.password_hash.clone());
+                    }
+                    self.compare_user(name, stored, password, tags, *limits)
                 }
                 Step::Vhost { name, declared, .. } => {
                     let before = self.admin.vhost_metadata(name);
@@ -49,20 +62,28 @@ impl ApiRequest<'_> {
                 Step::Permission(one) => compare(objects::permission(one)),
                 Step::TopicPermission(one) => compare(objects::topic_permission(one)),
                 Step::Policy(one) => compare(objects::policy(one)),
-                Step::Exchange(one) => compare(objects::exchange(one)).map(refuse_change),
-                Step::Parameter(one) => self.with_owner(one, scope, compare(objects::parameter(one)))?,
+                Step::Exchange(one) => {
+                    compare(objects::exchange(one)).and_then(|found| refuse_change(found, mode, changes))
+                }
+                Step::Parameter(one) => {
+                    let (identity, fields) = objects::parameter(one);
+                    let replaced = stored.get(&identity).filter(|before| **before != fields);
+                    changes.replaced.extend(replaced.map(|before| json!(before).to_string()));
+                    self.with_owner(one, scope, compare((identity, fields)))?
+                }
                 Step::Queue { vhost, name, durable, auto_delete, arguments, .. } => {
                     let Some(queue) = self.admin.spec(vhost, name) else {
-                        plan.differences
+                        changes
+                            .differences
                             .push(Identity::new("queue", Some(vhost), name).difference("create", Vec::new()));
-                        plan.steps.push(step);
+                        changes.steps.push(step);
                         continue;
                     };
                     let stored_type =
                         || self.admin.vhost_metadata(vhost).unwrap_or_default().default_queue_type;
                     let default_type = default_types.entry(vhost.clone()).or_insert_with(stored_type);
                     let desired = desired_arguments(&queue, arguments, default_type);
-                    self.compare_queue(&queue, [*durable, *auto_delete], &desired, plan).await?;
+                    self.compare_queue(&queue, [*durable, *auto_delete], &desired, mode, changes).await?;
                     continue;
                 }
                 Step::Binding(one) => {
@@ -80,11 +101,11 @@ impl ApiRequest<'_> {
             let is_needed =
                 matches!(step, Step::Vhost { .. } | Step::VhostLimits { .. } | Step::LeaveRing(_));
             if is_needed || difference.as_ref().is_some_and(|one| one.conflict.is_none()) {
-                plan.steps.push(step);
+                changes.steps.push(step);
             }
-            plan.differences.extend(difference);
+            changes.differences.extend(difference);
         }
-        plan.differences.extend(limits);
+        changes.differences.extend(limits);
         Ok(())
     }
 
@@ -116,6 +137,14 @@ impl ApiRequest<'_> {
             identity.compare(Some(&fields(self.admin.vhost_limits(vhost))), &fields(limits))
         };
         desired.into_iter().filter_map(compare).collect()
+    }
+
+    /// Every cluster salts the default password differently, which must not stop an import into a new one.
+    fn replaces_password(&self, user: &UserInfo, password: &Password) -> bool {
+        let is_default = |hash: &str| is_hash_of(hash, DEFAULT_PASSWORD);
+        let stays_default =
+            matches!(password, Password::Hash(hash) if is_default(hash) && is_default(&user.password_hash));
+        !stays_default && !self.has_password(user, password)
     }
 
     fn compare_user(
@@ -174,10 +203,32 @@ fn vhost_fields(metadata: &VhostMetadata) -> Table {
     fields
 }
 
-fn refuse_change(mut difference: Difference) -> Difference {
-    if difference.action == "change" {
-        let exchange = &difference.description;
-        difference.conflict = Some(format!("cannot alter {exchange}: exchanges are fixed; delete it first"));
+/// Turns a change of an exchange into a conflict, unless it is harmless or the mode keeps exchanges anyway.
+fn refuse_change(mut difference: Difference, mode: Mode, changes: &mut Changes) -> Option<Difference> {
+    if difference.action != "change" {
+        return Some(difference);
     }
-    difference
+    let exchange = &difference.description;
+    difference.fields.retain(|field| match field.name.strip_prefix("arguments.") {
+        Some(argument) if !EXCHANGE_ARGUMENTS.contains(&argument) => {
+            changes.warnings.push(objects::inert_warning(exchange, argument));
+            false
+        }
+        Some(_) | None => true,
+    });
+    if difference.fields.is_empty() {
+        return None;
+    }
+    if mode == Mode::Import {
+        changes.warnings.push(objects::kept_warning(exchange));
+        return None;
+    }
+    difference.conflict = Some(format!("cannot alter {exchange}: exchanges are fixed; delete it first"));
+    Some(difference)
+}
+
+/// Whether a hash is that of `password`. Its first four bytes are the salt.
+fn is_hash_of(hash: &str, password: &str) -> bool {
+    let salt = STANDARD.decode(hash).ok().and_then(|bytes| bytes.first_chunk().copied());
+    salt.is_some_and(|salt| hash_password(salt, password.as_bytes()) == hash)
 }

@@ -161,3 +161,11 @@ pub(super) fn binding_key(one: &BindingInfo) -> BindingKey {
     let (readable, exact) = (to_json(&one.arguments).to_string(), encode_if_lossy(&one.arguments));
     (one.source.clone(), one.destination.clone(), one.to_queue, one.routing_key.clone(), readable, exact)
 }
+
+pub(super) fn kept_warning(object: &str) -> String {
+    format!("{object} already exists with different settings, and an import does not change it")
+}
+
+pub(super) fn inert_warning(object: &str, argument: &str) -> String {
+    format!("{object}: '{argument}' differs, but has no effect, and is left as it is")
+}

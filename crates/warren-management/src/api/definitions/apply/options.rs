@@ -5,29 +5,42 @@ use warren_types::scalar::parse_boolean;
 
 use crate::api::ApiRequest;
 use crate::api::definitions::SKIP_DANGLING;
+use crate::api::definitions::document::has_definitions;
 use crate::error::ApiError;
 
 const FLAGS: [&str; 4] = ["prune", "force", "dry_run", SKIP_DANGLING];
 
-#[derive(Default)]
+/// What happens to the queues and exchanges that exist, but differ.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// They stay as they are.
+    Import,
+    /// They are altered, or are conflicts.
+    Apply,
+}
+
 pub(super) struct Options {
+    pub(super) mode: Mode,
     /// The names of the objects to remove if the document lacks them.
     pub(super) prune: Option<Pattern>,
-    pub(super) is_forced: bool,
-    pub(super) is_dry_run: bool,
 }
 
 impl Options {
+    pub(super) const IMPORT: Self = Self { mode: Mode::Import, prune: None };
+
     /// # Errors
     /// Returns 400 for an unknown parameter too, because a misspelled `pattern` or `dry_run` would delete objects.
     pub(super) fn read(request: &ApiRequest<'_>, vhost: Option<&str>) -> Result<Self, ApiError> {
         let bad = |text: &str| Err(ApiError::BadRequest(text.to_owned()));
         let mut pattern = None;
-        for (key, value) in request.query {
+        for (key, value) in request.query.iter().filter(|(key, _)| key != "plan") {
             if key == "pattern" {
                 pattern = Some(value.as_str());
             } else if !FLAGS.contains(&key.as_str()) {
-                return bad(&format!("unknown parameter '{key}'; expected pattern, {}", FLAGS.join(", ")));
+                return bad(&format!(
+                    "unknown parameter '{key}'; expected pattern, plan, {}",
+                    FLAGS.join(", ")
+                ));
             } else if parse_boolean(value).is_none() {
                 return bad(&format!("{key} must be true or false"));
             }
@@ -37,7 +50,7 @@ impl Options {
             (false, Some(_)) => return bad("a pattern needs prune=true"),
             (true, _) if vhost.is_none() => return bad("pruning needs a virtual host"),
             (true, Some("")) => return bad("the pattern is empty"),
-            (true, _) if !super::document::has_definitions(request.body) => {
+            (true, _) if !has_definitions(request.body) => {
                 return bad("no definitions found; pruning would remove everything");
             }
             (true, pattern) => Some(
@@ -45,6 +58,6 @@ impl Options {
                     .map_err(|error| ApiError::BadRequest(error.text))?,
             ),
         };
-        Ok(Self { prune, is_forced: request.flag("force"), is_dry_run: request.flag("dry_run") })
+        Ok(Self { mode: Mode::Apply, prune })
     }
 }

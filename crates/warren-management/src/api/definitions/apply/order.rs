@@ -4,9 +4,10 @@
 use warren_api::Preview;
 use warren_broker::admin::{Command, binding_command, exchange_command};
 
-use super::Plan;
+use super::Changes;
 use crate::api::ApiRequest;
 use crate::api::definitions::Step;
+use crate::api::plan::Plan;
 use crate::error::ApiError;
 
 /// A part of a plan that can change the settings of existing queues.
@@ -28,49 +29,53 @@ const ORDERS: [[Stage; 4]; 3] = [
 ];
 
 impl ApiRequest<'_> {
-    /// Returns the plan's preview, and an order in which no intermediate state removes more data than the last one.
-    /// If it finds none, the preview reports the additional loss.
+    /// Adds the effect on queues to the plan, and returns an order in which no intermediate state removes more data
+    /// than the last one. If it finds none, the plan reports the additional loss.
     ///
     /// # Errors
     /// Returns the error of the first command that the cluster would refuse.
-    pub(super) async fn order_stages(&self, plan: &Plan) -> Result<([Stage; 4], Preview), ApiError> {
+    pub(super) async fn order_stages(
+        &self,
+        changes: &Changes,
+        plan: &mut Plan,
+    ) -> Result<[Stage; 4], ApiError> {
         let [usual, ..] = ORDERS;
-        if plan.differences.is_empty() {
-            return Ok((usual, Preview::default()));
+        if changes.differences.is_empty() {
+            return Ok(usual);
         }
-        let mut commands = self.stage_commands(plan, &usual)?;
-        commands.extend(plan.removals.queue_commands());
-        let mut preview = self.preview(commands).await?;
+        let mut commands = self.stage_commands(changes, &usual)?;
+        commands.extend(changes.removals.queue_commands());
+        self.add_effects(plan, commands).await?;
         let mut first_loss = None;
         for order in ORDERS {
-            match self.intermediate_loss(plan, &order, &preview).await? {
-                None => return Ok((order, preview)),
+            match self.intermediate_loss(changes, &order, &plan.preview).await? {
+                None => return Ok(order),
                 Some(loss) => first_loss = first_loss.or(Some(loss)),
             }
         }
-        let warnings = first_loss.into_iter().flat_map(|loss| loss.warnings);
-        preview.warnings.extend(warnings.map(|warning| format!("while the changes are made, {warning}")));
-        preview.removes_data = true;
-        Ok((usual, preview))
+        for loss in first_loss.into_iter().flat_map(|state| state.losses) {
+            plan.lose(format!("while the changes are made, {loss}"));
+        }
+        Ok(usual)
     }
 
     /// Returns the preview of the first intermediate state that removes more data than the `last` one.
     async fn intermediate_loss(
         &self,
-        plan: &Plan,
+        changes: &Changes,
         order: &[Stage],
         last: &Preview,
     ) -> Result<Option<Preview>, ApiError> {
         let changes_settings = |stage: &Stage| match stage {
-            Stage::Import => plan.steps.iter().any(|step| matches!(step, Step::Policy(_))),
-            Stage::Alterations => !plan.alterations.is_empty(),
+            Stage::Import => changes.steps.iter().any(|step| matches!(step, Step::Policy(_))),
+            Stage::Alterations => !changes.alterations.is_empty(),
             Stage::DeletePolicies { operator } => {
-                plan.removals.policies.iter().any(|one| one.operator == *operator)
+                changes.removals.policies.iter().any(|one| one.operator == *operator)
             }
         };
         let mut stages: Vec<Stage> = order.iter().copied().filter(changes_settings).collect();
         while stages.pop().is_some() && !stages.is_empty() {
-            let state = self.preview(self.stage_commands(plan, &stages)?).await?;
+            let state = self.preview(self.stage_commands(changes, &stages)?).await?;
             if (state.removes_data && !last.removes_data)
                 || state.messages_removed > last.messages_removed
                 || state.history_entries_removed > last.history_entries_removed
@@ -81,14 +86,14 @@ impl ApiRequest<'_> {
         Ok(None)
     }
 
-    fn stage_commands(&self, plan: &Plan, stages: &[Stage]) -> Result<Vec<Command>, ApiError> {
+    fn stage_commands(&self, changes: &Changes, stages: &[Stage]) -> Result<Vec<Command>, ApiError> {
         let mut commands = Vec::new();
         for stage in stages {
             match stage {
                 Stage::Import => {
-                    commands.extend(self.commands_of(&plan.steps)?);
+                    commands.extend(self.commands_of(&changes.steps)?);
                     // These affect no queue's settings, but only the catalogue validates their arguments.
-                    for step in &plan.steps {
+                    for step in &changes.steps {
                         match step {
                             Step::Exchange(exchange) => commands.push(exchange_command(exchange.clone())?),
                             Step::Binding(binding) => commands.push(binding_command(binding.clone())?),
@@ -97,10 +102,11 @@ impl ApiRequest<'_> {
                     }
                 }
                 Stage::Alterations => {
-                    commands.extend(plan.alterations.iter().map(|(_, one)| Command::AlterQueue(one.clone())));
+                    commands
+                        .extend(changes.alterations.iter().map(|(_, one)| Command::AlterQueue(one.clone())));
                 }
                 Stage::DeletePolicies { operator } => {
-                    commands.extend(plan.removals.policy_commands(*operator))
+                    commands.extend(changes.removals.policy_commands(*operator))
                 }
             }
         }

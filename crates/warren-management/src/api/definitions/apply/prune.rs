@@ -1,56 +1,51 @@
 //! Selects the objects of a virtual host that a document lacks. It spares those that clients and links create at
-//! runtime, and every exchange or queue that a remaining object uses.
+//! runtime, and everything that a remaining object uses or sends messages to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde_json::Value;
 use warren_api::Parameter;
-use warren_broker::admin::{BindingInfo, ExchangeInfo, Pattern, PolicyInfo, is_internal_queue};
-use warren_broker::interfaces::links::{PURPOSE_ARGUMENT, SHOVEL};
-use warren_types::{FieldTable, QueueSpec, table};
+use warren_broker::admin::{
+    BindingInfo, ExchangeInfo, ParameterRecord, Pattern, PolicyInfo, is_internal_queue,
+};
+use warren_broker::interfaces::links::PURPOSE_ARGUMENT;
+use warren_types::{FieldTable, QueueSpec};
 
+use super::flows::{Link, Needed, Remaining, Routes};
 use super::objects::{BindingKey, binding_key};
 use super::removals::Removals;
 use crate::api::ApiRequest;
-use crate::api::definitions::{RESERVED_PREFIX, Step, is_system_exchange};
+use crate::api::definitions::document::{belongs_to_client, is_generated};
+use crate::api::definitions::{Step, is_system_exchange};
 use crate::api::links::check_deletable;
 use crate::api::parameters::{LIMITS_PARAMETER, OPERATOR_POLICY, VHOST_LIMITS};
 use crate::error::ApiError;
 use crate::offload::offload_regex_search;
 
-/// The name prefixes of the objects that subscriptions and federation links declare.
-const GENERATED_PREFIXES: [&str; 3] = ["mqtt-subscription-", "stomp-subscription-", "federation: "];
-/// The arguments and policy keys that name an exchange.
-const EXCHANGE_KEYS: [&str; 3] = ["x-dead-letter-exchange", "dead-letter-exchange", "alternate-exchange"];
-
 /// The objects that exist in a virtual host.
 struct Existing {
+    vhost: String,
     queues: Vec<Arc<QueueSpec>>,
     exchanges: Vec<ExchangeInfo>,
     bindings: Vec<BindingInfo>,
     policies: Vec<PolicyInfo>,
     parameters: Vec<Parameter>,
+    /// The links of all virtual hosts, with their names.
+    links: Vec<(String, Link)>,
 }
 
-/// The objects that a document lists. Both ends of a binding count as listed.
+/// The objects that a document has entries for.
 #[derive(Default)]
 struct Listed {
-    queues: BTreeSet<String>,
-    exchanges: BTreeSet<String>,
-    bindings: BTreeSet<BindingKey>,
-    policies: BTreeSet<(bool, String)>,
-    parameters: BTreeSet<(String, String)>,
-    /// The queues that have an entry, which replaces their stored arguments.
-    declared_queues: BTreeSet<String>,
-    used: Used,
-}
-
-/// The names that arguments, policies and shovels refer to.
-#[derive(Default)]
-struct Used {
-    queues: BTreeSet<String>,
-    exchanges: BTreeSet<String>,
+    queues: BTreeMap<String, FieldTable>,
+    exchanges: BTreeMap<String, ExchangeInfo>,
+    bindings: Vec<BindingInfo>,
+    binding_keys: BTreeSet<BindingKey>,
+    /// Both ends of each binding, by name and whether they are queues. They count as listed too.
+    ends: BTreeSet<(String, bool)>,
+    policies: BTreeMap<(bool, String), PolicyInfo>,
+    /// Each parameter by component and name, with its link if it has one.
+    parameters: BTreeMap<(String, String), Option<Link>>,
 }
 
 impl ApiRequest<'_> {
@@ -66,119 +61,145 @@ impl ApiRequest<'_> {
         let policies = [false, true].map(|operator| self.admin.policies(Some(vhost), operator)).concat();
         let mut parameters = self.vhost_parameters(Some(vhost));
         parameters.retain(|parameter| parameter.component != OPERATOR_POLICY);
+        let links =
+            self.admin.parameters().iter().filter_map(|one| Some((one.name.clone(), link(one)?))).collect();
         let vhost = vhost.to_owned();
         offload_regex_search(move || {
             let (queues, bindings) = (reader.queue_specs(Some(&vhost)), reader.bindings(Some(&vhost)));
-            select(Existing { queues, exchanges, bindings, policies, parameters }, listed, &pattern)
+            prune(
+                &Existing { vhost, queues, exchanges, bindings, policies, parameters, links },
+                &listed,
+                &pattern,
+            )
         })
         .await
     }
 }
 
-pub(super) fn is_generated(name: &str) -> bool {
-    GENERATED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+fn link(record: &ParameterRecord) -> Option<Link> {
+    let (vhost, value) = (record.vhost.clone()?, serde_json::from_str(&record.value).ok()?);
+    Some(Link { vhost, component: record.component.clone(), value })
 }
 
 fn is_spared(queue: &QueueSpec) -> bool {
-    let is_temporary = !queue.durable
-        || queue.auto_delete
-        || queue.exclusive.is_some()
-        || queue.arguments.contains_key("x-expires");
-    is_temporary
-        || queue.name.starts_with(RESERVED_PREFIX)
+    belongs_to_client(queue)
+        || !queue.durable
+        || queue.arguments.contains_key("x-expires")
         || is_internal_queue(&queue.name)
         || is_generated(&queue.name)
         || queue.arguments.contains_key(PURPOSE_ARGUMENT)
 }
 
-fn select(existing: Existing, mut listed: Listed, pattern: &Pattern) -> Removals {
-    let (mut removals, mut used) = (Removals::default(), std::mem::take(&mut listed.used));
-    for policy in existing.policies {
-        if listed.policies.contains(&(policy.operator, policy.name.clone())) {
-            continue;
+fn prune(existing: &Existing, listed: &Listed, pattern: &Pattern) -> Removals {
+    let exchanges = listed.exchanges.values().chain(&existing.exchanges);
+    let routes = Routes::new(exchanges, &existing.bindings, &listed.bindings);
+    let mut needed = Needed::default();
+    let mut removals = select(existing, listed, &needed, pattern);
+    let unlisted = removals.differences();
+    loop {
+        let before = needed.clone();
+        needed.extend(&remaining(existing, listed, &removals), &routes);
+        if needed == before {
+            break;
         }
-        match pattern.matches(&policy.name) {
-            true => removals.policies.push(policy),
-            false => used.add_settings(&policy.definition),
-        }
+        removals = select(existing, listed, &needed, pattern);
     }
-    for parameter in existing.parameters {
-        if listed.parameters.contains(&(parameter.component.clone(), parameter.name.clone())) {
-            continue;
-        }
-        match pattern.matches(&parameter.name) && check_deletable(&parameter.value).is_ok() {
-            true => removals.parameters.push(parameter),
-            false => used.add_parameter(&parameter.component, &parameter.value),
-        }
+    let removed: BTreeSet<_> = removals.differences().into_iter().map(|one| one.description).collect();
+    let spared =
+        unlisted.into_iter().filter(|one| one.kind != "binding" && !removed.contains(&one.description));
+    removals.spared = spared.map(|one| one.description).collect();
+    let deleted: BTreeSet<&str> = removals.exchanges.iter().map(|one| one.name.as_str()).collect();
+    let lost =
+        routes.lost_with(&removals.bindings).into_iter().filter(|(source, _)| !deleted.contains(source));
+    let lost_routes = lost.map(|(source, route)| (source.to_owned(), route)).collect();
+    Removals { lost_routes, ..removals }
+}
+
+fn remaining<'a>(existing: &'a Existing, listed: &'a Listed, removals: &Removals) -> Remaining<'a> {
+    let queues: BTreeSet<&str> = removals.queues.iter().map(|one| &*one.name).collect();
+    let queues = (existing.queues.iter().map(|one| (&*one.name, &*one.arguments)))
+        .filter(|(name, _)| !queues.contains(name) && !listed.queues.contains_key(*name))
+        .chain(listed.queues.iter().map(|(name, arguments)| (name.as_str(), arguments)));
+    let exchanges: BTreeSet<&str> = removals.exchanges.iter().map(|one| one.name.as_str()).collect();
+    let exchanges = existing.exchanges.iter().filter(|one| !exchanges.contains(one.name.as_str()));
+    let mut replaced: BTreeSet<_> = removals.policies.iter().map(|one| (one.operator, &one.name)).collect();
+    replaced.extend(listed.policies.keys().map(|(operator, name)| (*operator, name)));
+    let policies = existing.policies.iter().filter(|one| !replaced.contains(&(one.operator, &one.name)));
+    let mut replaced: BTreeSet<_> =
+        removals.parameters.iter().map(|one| (&one.component, &one.name)).collect();
+    replaced.extend(listed.parameters.keys().map(|(component, name)| (component, name)));
+    let links = (existing.links.iter())
+        .filter(|(name, link)| link.vhost != existing.vhost || !replaced.contains(&(&link.component, name)));
+    Remaining {
+        vhost: &existing.vhost,
+        queues: queues.collect(),
+        exchanges: exchanges.chain(listed.exchanges.values()).collect(),
+        policies: policies.chain(listed.policies.values()).collect(),
+        links: links.map(|(_, link)| link).chain(listed.parameters.values().flatten()).collect(),
     }
+}
+
+fn select(existing: &Existing, listed: &Listed, needed: &Needed, pattern: &Pattern) -> Removals {
+    let mut removals = Removals::default();
+    let policies = existing.policies.iter().filter(|one| {
+        !listed.policies.contains_key(&(one.operator, one.name.clone())) && pattern.matches(&one.name)
+    });
+    removals.policies.extend(policies.cloned());
+    let parameters = existing.parameters.iter().filter(|one| {
+        !listed.parameters.contains_key(&(one.component.clone(), one.name.clone()))
+            && !needed.has_parameter(&one.component, &one.name)
+            && pattern.matches(&one.name)
+            && check_deletable(&one.value).is_ok()
+    });
+    removals.parameters.extend(parameters.cloned());
     // The queues whose bindings the document decides.
     let mut managed = BTreeSet::new();
-    for queue in &existing.queues {
-        let is_listed = listed.queues.contains(&*queue.name);
-        if !is_spared(queue)
-            && pattern.matches(&queue.name)
-            && (is_listed || !used.queues.contains(&*queue.name))
-        {
+    for queue in existing.queues.iter().filter(|queue| !is_spared(queue) && pattern.matches(&queue.name)) {
+        if listed.queues.contains_key(&*queue.name) || listed.ends.contains(&(queue.name.to_string(), true)) {
             managed.insert(&*queue.name);
-            if !is_listed {
-                removals.queues.push(Arc::clone(queue));
-                continue;
-            }
-        }
-        if !listed.declared_queues.contains(&*queue.name) {
-            used.add_settings(&queue.arguments);
+        } else if !needed.queues.contains(&*queue.name) {
+            managed.insert(&*queue.name);
+            removals.queues.push(Arc::clone(queue));
         }
     }
-    let mut to_exchanges = Vec::new();
-    for binding in existing.bindings {
-        if binding.source.is_empty() || listed.bindings.contains(&binding_key(&binding)) {
+    let mut used: Vec<&str> = needed.exchanges.iter().map(String::as_str).collect();
+    let mut incoming = BTreeMap::<&str, Vec<&BindingInfo>>::new();
+    for binding in existing.bindings.iter().filter(|binding| !binding.source.is_empty()) {
+        let key = binding_key(binding);
+        if listed.binding_keys.contains(&key) || needed.bindings.contains(&key) {
             continue;
         }
         if !binding.to_queue {
-            to_exchanges.push(binding);
+            incoming.entry(&binding.destination).or_default().push(binding);
         } else if managed.contains(binding.destination.as_str()) {
-            removals.bindings.push(binding);
+            removals.bindings.push(binding.clone());
         } else {
-            used.exchanges.insert(binding.source);
+            used.push(&binding.source);
         }
     }
-    select_exchanges(existing.exchanges, to_exchanges, (&listed.exchanges, used), pattern, &mut removals);
-    removals
-}
-
-/// Selects the exchanges and the unlisted bindings to them. An exchange that stays only because it is used keeps its
-/// incoming bindings, and so their sources stay too.
-fn select_exchanges(
-    exchanges: Vec<ExchangeInfo>,
-    bindings: Vec<BindingInfo>,
-    (listed, mut used): (&BTreeSet<String>, Used),
-    pattern: &Pattern,
-    removals: &mut Removals,
-) {
-    let mut incoming = BTreeMap::<String, Vec<BindingInfo>>::new();
-    for binding in bindings {
-        incoming.entry(binding.destination.clone()).or_default().push(binding);
-    }
+    // An exchange that stays only because it is used keeps its incoming bindings, and so their sources stay too.
     let (mut unlisted, mut kept) = (BTreeMap::new(), Vec::new());
-    for exchange in exchanges {
-        let is_of_link = is_generated(&exchange.name) || exchange.arguments.contains_key(PURPOSE_ARGUMENT);
-        if is_of_link || !pattern.matches(&exchange.name) {
+    for exchange in &existing.exchanges {
+        let name = &exchange.name;
+        if is_generated(name) || exchange.arguments.contains_key(PURPOSE_ARGUMENT) || !pattern.matches(name) {
             kept.push(exchange);
-        } else if listed.contains(&exchange.name) || is_system_exchange(&exchange.name) {
-            used.add_settings(&exchange.arguments);
-        } else {
-            unlisted.insert(exchange.name.clone(), exchange);
+        } else if !(listed.exchanges.contains_key(name)
+            || listed.ends.contains(&(name.clone(), false))
+            || is_system_exchange(name))
+        {
+            unlisted.insert(name.as_str(), exchange);
         }
     }
     loop {
-        kept.extend(std::mem::take(&mut used.exchanges).iter().filter_map(|name| unlisted.remove(name)));
+        kept.extend(used.drain(..).filter_map(|name| unlisted.remove(name)));
         let Some(exchange) = kept.pop() else { break };
-        used.add_settings(&exchange.arguments);
-        used.exchanges
-            .extend(incoming.remove(&exchange.name).into_iter().flatten().map(|binding| binding.source));
+        used.extend(
+            incoming.remove(exchange.name.as_str()).into_iter().flatten().map(|one| one.source.as_str()),
+        );
     }
-    removals.bindings.extend(incoming.into_values().flatten());
-    removals.exchanges.extend(unlisted.into_values());
+    removals.bindings.extend(incoming.into_values().flatten().cloned());
+    removals.exchanges.extend(unlisted.into_values().cloned());
+    removals
 }
 
 impl Listed {
@@ -187,32 +208,24 @@ impl Listed {
         for step in steps {
             match step {
                 Step::Queue { name, arguments, .. } => {
-                    listed.queues.insert(name.clone());
-                    listed.declared_queues.insert(name.clone());
-                    listed.used.add_settings(arguments);
+                    drop(listed.queues.insert(name.clone(), arguments.clone()))
                 }
-                Step::Exchange(exchange) => {
-                    listed.exchanges.insert(exchange.name.clone());
-                    listed.used.add_settings(&exchange.arguments);
+                Step::Exchange(one) => drop(listed.exchanges.insert(one.name.clone(), one.clone())),
+                Step::Binding(one) => {
+                    listed
+                        .ends
+                        .extend([(one.source.clone(), false), (one.destination.clone(), one.to_queue)]);
+                    listed.binding_keys.insert(binding_key(one));
+                    listed.bindings.push(one.clone());
                 }
-                Step::Binding(binding) => {
-                    let destinations =
-                        if binding.to_queue { &mut listed.queues } else { &mut listed.exchanges };
-                    destinations.insert(binding.destination.clone());
-                    listed.exchanges.insert(binding.source.clone());
-                    listed.bindings.insert(binding_key(binding));
+                Step::Policy(one) => {
+                    drop(listed.policies.insert((one.operator, one.name.clone()), one.clone()))
                 }
-                Step::Policy(policy) => {
-                    listed.policies.insert((policy.operator, policy.name.clone()));
-                    listed.used.add_settings(&policy.definition);
-                }
-                Step::Parameter(record) => {
-                    listed.parameters.insert((record.component.clone(), record.name.clone()));
-                    let value = serde_json::from_str(&record.value).unwrap_or_default();
-                    listed.used.add_parameter(&record.component, &value);
+                Step::Parameter(one) => {
+                    listed.parameters.insert((one.component.clone(), one.name.clone()), link(one));
                 }
                 Step::VhostLimits { .. } => {
-                    listed.parameters.insert((VHOST_LIMITS.to_owned(), LIMITS_PARAMETER.to_owned()));
+                    listed.parameters.insert((VHOST_LIMITS.to_owned(), LIMITS_PARAMETER.to_owned()), None);
                 }
                 Step::User { .. }
                 | Step::Vhost { .. }
@@ -222,21 +235,5 @@ impl Listed {
             }
         }
         listed
-    }
-}
-
-impl Used {
-    fn add_settings(&mut self, settings: &FieldTable) {
-        let names = EXCHANGE_KEYS.iter().filter_map(|key| table::bytes(settings.inner().get(*key)?));
-        self.exchanges.extend(names.map(|name| String::from_utf8_lossy(name).into_owned()));
-    }
-
-    /// A shovel declares its queues, so they would return at once. Either URI may lead to this virtual host.
-    fn add_parameter(&mut self, component: &str, value: &Value) {
-        if component == SHOVEL {
-            let name = |key: &str| value.get(key)?.as_str().map(str::to_owned);
-            self.queues.extend(["src-queue", "dest-queue"].into_iter().filter_map(name));
-            self.exchanges.extend(["src-exchange", "dest-exchange"].into_iter().filter_map(name));
-        }
     }
 }

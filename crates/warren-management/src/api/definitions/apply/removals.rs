@@ -26,6 +26,10 @@ pub(super) struct Removals {
     pub(super) queues: Vec<Arc<QueueSpec>>,
     pub(super) bindings: Vec<BindingInfo>,
     pub(super) exchanges: Vec<ExchangeInfo>,
+    /// The descriptions of the unlisted objects that stay, because remaining ones need them.
+    pub(super) spared: Vec<String>,
+    /// Each remaining exchange with the messages that it no longer routes anywhere.
+    pub(super) lost_routes: Vec<(String, String)>,
 }
 
 impl Removals {
