@@ -11,9 +11,10 @@ import { Samples } from "../core/samples.js";
 import { notify, openDialog, reportResult } from "../ui/dialog.js";
 import { badge, card, empty, facts, head, isAbsent, loaded, notice, state, tabs } from "../ui/parts.js";
 import { openPlanDialog } from "../ui/plan.js";
-import { table } from "../ui/table.js";
+import { pager, table } from "../ui/table.js";
 import { alterButton, oldDeclarations } from "./alter.js";
 import { consumerColumns, consumerKey } from "./consumers.js";
+import { listPath } from "./exchanges.js";
 import { Groups } from "./groups.js";
 import { QueueHistory } from "./history.js";
 import { Messages } from "./messages.js";
@@ -135,7 +136,7 @@ export function queue(context) {
   /** A history outlasts its queue. @param {unknown} queue */
   const showsDeletedQueue = (queue) => tab() === "history" && queue instanceof ApiError && queue.status === 404;
   const tabPaths = () => {
-    if (tab() === "overview") return [`${apiPath}/bindings`, `${path("warren", "queues", vhost, name)}/explain`];
+    if (tab() === "overview") return [listPath(`${apiPath}/bindings`, context.route.params), `${path("warren", "queues", vhost, name)}/explain`];
     if (tab() === "history") return [history.watched()];
     if (tab() === "groups") return [groups.watched()];
     return tab() === "stream" ? streamPaths(vhost, name) : [];
@@ -178,7 +179,7 @@ export function queue(context) {
       </div>
       <div class="columns">
         ${card("Effective settings", loaded(explanation, renderSettings))}
-        ${card("Bindings", loaded(bindings, (list) => bindingList(list)), { tools: html`<button data-write="write" class="quiet" @click=${bind}>Add binding …</button>` })}
+        ${card("Bindings", loaded(bindings, (page) => html`${bindingList(page.items)}${page.page_count > 1 ? pager(page, "binding", context.set) : nothing}`), { tools: html`<button data-write="write" class="quiet" @click=${bind}>Add binding …</button>` })}
       </div>
       ${oldDeclarations(context, queue)}
       ${card("Consumers", table({
