@@ -5,7 +5,6 @@ import random
 
 import pytest
 from kit.http import http
-from kit.wait import eventually
 
 from .definitions import Place, binding, exchange, queue, random_document, some
 
@@ -45,7 +44,11 @@ def objects(place):
     user = http(place.node, "GET", f"/users/{vhost}")
     if user[0] == 200:
         found[f"user '{vhost}'"] = user[1]
-    add(f"/vhosts/{vhost}/permissions", lambda one: f"permissions of user '{one['user']}' in vhost '{vhost}'", "read")
+    add(
+        f"/vhosts/{vhost}/permissions",
+        lambda one: f"permissions of user '{one['user']}' in vhost '{vhost}'",
+        "read",
+    )
     return {label: value for label, value in found.items() if "from exchange ''" not in label}
 
 
@@ -76,13 +79,20 @@ def test_a_plan_equals_its_effect(place, seed):
             status, plan = http(place.node, "POST", f"/warren/preview/{route}", document)
             assert status == 200 and objects(place) == before, plan
             path = f"/warren/{route}" if "apply" in route else f"/{route}"
-            status, response = http(place.node, "POST", f"{path}&plan={plan['plan']}".replace("?&", "?"), document)
+            status, response = http(
+                place.node, "POST", f"{path}&plan={plan['plan']}".replace("?&", "?"), document
+            )
             assert status in (200, 204), response
             done = effect(before, objects(place))
-            listed = [one.replace("delete vhost-limits 'limits'", "change limits") for one in plan["selected"]]
+            listed = [
+                one.replace("delete vhost-limits 'limits'", "change limits") for one in plan["selected"]
+            ]
             assert set(listed) <= done and plan["selected_count"] == len(done), (route, plan, done)
             overwritten = {f"change {one.split(' (')[0]}" for one in plan["overwrites"]}
-            assert overwritten <= done and {one for one in listed if one.startswith("change user")} <= overwritten
+            assert (
+                overwritten <= done
+                and {one for one in listed if one.startswith("change user")} <= overwritten
+            )
 
             before, exported = objects(place), place.run(f"warren definitions export -p {vhost}").out
             assert place("apply", json.loads(exported), "--prune").out == "no differences\n"
@@ -194,8 +204,14 @@ def shovel(vhost):
             "policies": [policy("^jobs", dead_letter_routing_key="retry")],
         },
         lambda _: {"exchanges": [exchange("events", alternate_exchange="first")]},
-        lambda _: {"exchanges": [exchange("events")], "policies": [policy("^events", alternate_exchange="first")]},
-        lambda _: {"exchanges": [exchange("first", "fanout")], "policies": [policy("^first", federation_upstream="up")]},
+        lambda _: {
+            "exchanges": [exchange("events")],
+            "policies": [policy("^events", alternate_exchange="first")],
+        },
+        lambda _: {
+            "exchanges": [exchange("first", "fanout")],
+            "policies": [policy("^first", federation_upstream="up")],
+        },
         lambda vhost: {"parameters": [shovel(vhost)]},
     ],
 )
@@ -203,7 +219,9 @@ def test_pruning_follows_the_messages_that_the_broker_sends(place, sender):
     routes = [binding("first", "second", kind="exchange"), binding("second", "retry")]
     retry = queue("retry", dead_letter_exchange="", dead_letter_routing_key="last")
     exchanges = [exchange("first", "fanout"), exchange("second", "fanout")]
-    place.converge({"queues": [retry, queue("last"), queue("stale")], "exchanges": exchanges, "bindings": routes})
+    place.converge(
+        {"queues": [retry, queue("last"), queue("stale")], "exchanges": exchanges, "bindings": routes}
+    )
     done = place("apply", {"queues": [queue("jobs")]} | sender(place.vhost), "--prune")
     assert "queue 'retry'" in done.out and "is not pruned" in done.out
     assert place.names("queues") == {"jobs", "retry", "last"}
