@@ -91,8 +91,8 @@ objects! {
         /// The entry in the queue's history.
         #[serde(flatten)]
         pub entry: HistoryEntry,
-        /// The queues to which the dead letter exchange routes the message with the current bindings. Null if the
-        /// message was not dead-lettered, or if its queue has another dead letter exchange now.
+        /// The queues that have received its dead letter. Null if there were none or more than 32, or if an earlier
+        /// release has removed the message.
         pub dead_letter_queues: Option<Vec<String>>,
     }
 

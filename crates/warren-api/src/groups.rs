@@ -59,6 +59,16 @@ objects! {
         pub key_base64?: String,
     }
 
+    /// Names the message group to purge. One of `key` and `key_base64` must be set.
+    pub struct GroupPurgeRequest {
+        /// The group's key. An empty key selects the messages without a key.
+        pub key?: String,
+        /// The group's key in base64, for a key that is not UTF-8.
+        pub key_base64?: String,
+        /// The position to resume a plan from. Pass the `next` value of the previous response.
+        pub from?: u64,
+    }
+
     /// Replaces all overrides of a message group. A limit that is null or absent reverts to the queue's limit.
     pub struct GroupLimitsRequest {
         /// The group's key. An empty key selects the messages without a key.
@@ -79,5 +89,7 @@ objects! {
         pub purged: u64,
         /// The purge's ID in the queue's history, which a replay takes as `operation`. Absent if it has no entries.
         pub operation?: u64,
+        /// The value to pass as `from` in the next request of a plan. Absent when the purge is complete.
+        pub next?: u64,
     }
 }

@@ -152,6 +152,8 @@ objects! {
         pub lost: u64,
         /// Entries that were left out because the queue has a copy of the same original message.
         pub duplicates: u64,
+        /// The part of `replayed` that is delivered again: an earlier replay has made a copy, which has left the queue.
+        pub repeated: u64,
         /// Number of purges and deletions whose entries the replay covers. Only the first response counts them.
         pub operations: u64,
         /// The time before which the history may lack messages, as Unix time in milliseconds. Only the first response has it, if the range reaches back further.

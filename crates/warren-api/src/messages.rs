@@ -108,6 +108,8 @@ objects! {
         pub search?: String,
         /// Whether `search` ignores case.
         pub ignore_case?: bool,
+        /// Selects only the dead letters that were first dead-lettered from this queue.
+        pub original_queue?: String,
         /// Whether to keep the messages in the source queue.
         pub copy?: bool,
         /// Whether to include the messages that are scheduled or wait for a retry.
@@ -122,6 +124,8 @@ objects! {
     pub struct PurgeRequest {
         /// Whether to remove the scheduled messages too.
         pub include_delayed?: bool,
+        /// The position to resume a plan from. Pass the `next` value of the previous response.
+        pub from?: u64,
     }
 
     /// The result of a purge.
@@ -132,6 +136,8 @@ objects! {
         pub operation?: u64,
         /// Scheduled messages that are still in the queue. Null if the leader did not report them.
         pub delayed_left: Option<u64>,
+        /// The value to pass as `from` in the next request of a plan. Absent when the purge is complete.
+        pub next?: u64,
     }
 
     /// The destination of moved messages.
@@ -150,6 +156,10 @@ objects! {
         pub held: u64,
         /// Messages that the destination did not accept.
         pub refused: u64,
+        /// The part of `refused` whose destination is at its length limit. That ends a move, except with `to_origin`.
+        pub full: u64,
+        /// Messages that may be in both queues, because of a failure or because only some destinations took them.
+        pub unconfirmed: u64,
         /// Messages that have not been examined yet.
         pub left: u64,
         /// Messages that are still in the source queue, and are scheduled or wait for a retry.

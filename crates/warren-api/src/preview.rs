@@ -16,6 +16,8 @@ objects! {
         pub selected_count: u64,
         /// The first 20 of them, or a description of the selection.
         pub selected: Vec<String>,
+        /// For messages, which have no names: the words that follow `selected_count`, such as `messages to move`.
+        pub selected_description?: String,
         /// Sentences about what the change replaces.
         pub overwrites: Vec<String>,
         /// Sentences about the messages, access or redundancy that the change removes. `warnings` repeats them.

@@ -41,6 +41,6 @@ pub use properties::{
 };
 pub use publish_id::PublishId;
 pub use replay::mark_replayed;
-pub use revival::{reset_failures, restore_dead_lettered};
+pub use revival::{original_queue, reset_failures, restore_dead_lettered};
 pub use search::Matcher;
 pub use table_form::{from_table, to_table};

@@ -32,6 +32,12 @@ pub fn restore_dead_lettered(message: &Message) -> Option<(String, Message)> {
     Some((queue, revived))
 }
 
+/// Returns the queue to which [`restore_dead_lettered`] returns a message.
+#[must_use]
+pub fn original_queue(message: &Message) -> Option<String> {
+    first_queue(&Properties::new(&properties_with_deaths(message)).headers()?)
+}
+
 /// Like [`restore_dead_lettered`], for a message that has failed in `queue` or was first dead-lettered from it. Returns
 /// `None` for any other: a queue that only collects or delays dead letters needs their headers and routing keys.
 #[must_use]

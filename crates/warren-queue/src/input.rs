@@ -149,6 +149,15 @@ pub enum Input {
         /// The message's position in its source queue.
         position: Position,
     },
+    /// Like [`Self::DeadLettered`], with the destinations, which the queue's history records.
+    DeadLetterRouted {
+        /// The queue that the message was dead-lettered from.
+        queue: QueueId,
+        /// The message's position in its source queue.
+        position: Position,
+        /// The names of the queues that have stored it.
+        destinations: std::sync::Arc<[String]>,
+    },
     /// The other response to [`Output::DeadLetter`](crate::Output::DeadLetter).
     DeadLetterFailed {
         /// The queue that the message was dead-lettered from.

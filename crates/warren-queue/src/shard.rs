@@ -271,9 +271,14 @@ impl HostLeader {
             }
             Input::HeadFound { queue, head } => self.on_head_found(queue, head),
             Input::TrimPlanned { queue, trim } => self.on_trim_planned(queue, *trim, outputs),
-            Input::DeadLettered { queue, position } => self.on_dead_lettered(queue, position, None, outputs),
+            Input::DeadLettered { queue, position } => {
+                self.on_dead_lettered(queue, position, Ok(None), outputs)
+            }
+            Input::DeadLetterRouted { queue, position, destinations } => {
+                self.on_dead_lettered(queue, position, Ok(Some(destinations)), outputs);
+            }
             Input::DeadLetterFailed { queue, position, failure } => {
-                self.on_dead_lettered(queue, position, Some(failure), outputs);
+                self.on_dead_lettered(queue, position, Err(failure), outputs);
             }
             Input::QueueDeleted(queue) => self.on_queue_deleted(directory, queue, outputs),
             Input::Tick => self.on_tick(now, directory, outputs),

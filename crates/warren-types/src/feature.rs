@@ -11,6 +11,8 @@ pub enum Feature {
     ShovelQueues,
     /// Routing a delayed message that matches nothing yet when it is due.
     LateRouting,
+    /// Recording in a history which queues have received a dead letter.
+    DeadLetterQueues,
     /// MQTT sessions without a default maximum age.
     UnlimitedSessions,
     /// The deduplication plugin's scope as the default for its argument.
@@ -37,6 +39,7 @@ impl Feature {
             | Self::Plans
             | Self::ShovelQueues
             | Self::LateRouting
+            | Self::DeadLetterQueues
             | Self::UnlimitedSessions
             | Self::PluginDeduplication
             | Self::ClusterSecret

@@ -205,6 +205,8 @@ pub struct Cause {
     pub actor: Actor,
     /// The exchange that it was dead-lettered to.
     pub dead_letter_exchange: Option<Arc<str>>,
+    /// The queues that have stored its dead letter, if they are known. Storing them needs log format 12.
+    pub dead_letter_queues: Option<Arc<[String]>>,
     /// Why it is parked, if it is. Storing this needs log format 12.
     pub parked: Option<ParkCause>,
 }
@@ -213,7 +215,14 @@ impl Cause {
     /// Creates the cause of a removal that the broker decided.
     #[must_use]
     pub fn new(reason: RemovalReason) -> Self {
-        Self { reason, deliveries: 0, actor: Actor::default(), dead_letter_exchange: None, parked: None }
+        Self {
+            reason,
+            deliveries: 0,
+            actor: Actor::default(),
+            dead_letter_exchange: None,
+            dead_letter_queues: None,
+            parked: None,
+        }
     }
 
     /// Creates the cause of a removal that a user requested.

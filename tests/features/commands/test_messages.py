@@ -73,10 +73,14 @@ def test_messages_go_where_they_are_sent(shell, server):
     )
     assert shell(f"warren browse dead --delete 7 --node {server.url}").status == 0
     path, rest = "/api/warren/queues/%2F/dead", {"from": 9, "until": 77}
+    preview = "/api/warren/preview/queues/%2F/dead/move"
     back = {"to_origin": True, "positions": [7]}
     copied = {"to": {"exchange": "", "routing_key": "work"}, "copy": True, "search": "x"}
     assert server.asked == [
-        *(("POST", f"{path}/move", body) for body in (back, back | rest, copied, copied | rest)),
+        ("POST", preview, back),
+        *(("POST", f"{path}/move", body) for body in (back, back | rest)),
+        ("POST", preview, copied),
+        *(("POST", f"{path}/move", body) for body in (copied, copied | rest)),
         ("DELETE", f"{path}/messages/7", None),
     ]
 

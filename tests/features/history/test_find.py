@@ -43,13 +43,14 @@ def test_a_path_leads_from_the_rejection_to_the_holder_of_the_dead_letter(vhost,
         assert done.returncode == 0 and "cannot be found: 'dead'\n" in done.stderr, done
         _, first, second = (line.split("\t") for line in done.stdout.splitlines())
         assert (first[1], first[3], first[5:]) == ("jobs", "rejected", ["m-1", "order 1234"])
-        assert first[4].endswith("; dead-lettered to exchange 'amq.direct', which routes it to 'dead'")
+        assert first[4].endswith("; dead-lettered to exchange 'amq.direct', which routed it to 'dead'")
         assert "by user 'guest', consumer 'worker'" in first[4]
         assert (second[1], second[3]) == ("dead", "unacked")
         holder = f"held by user 'guest', consumer 'inspector', connection '127.0.0.1:{port} ->"
         assert second[4].startswith(f"dead letter from 'jobs' (rejected); {holder}")
     vhost.client.call(1, "queue.unbind", queue="dead", exchange="amq.direct", routing_key="failed")
-    assert vhost.succeed("find", "1234")["removed"][0]["dead_letter_queues"] == []
+    vhost.client.call(1, "queue.bind", queue=jobs.name, exchange="amq.direct", routing_key="failed")
+    assert vhost.succeed("find", "1234")["removed"][0]["dead_letter_queues"] == ["dead"]
 
 
 def test_every_place_is_searched_without_an_effect_on_deliveries(vhost):

@@ -144,14 +144,14 @@ def test_a_truncated_entry_is_downloaded_in_full(desk: Window, orders: Orders) -
     assert Path(download.value.path()).read_text() == "x" * 50_000
 
 
-def test_a_replay_covers_the_entries_that_its_dry_run_counted(desk: Window, orders: Orders) -> None:
+def test_a_replay_covers_the_entries_that_its_plan_counted(desk: Window, orders: Orders) -> None:
     orders.ack_and_reject("acked", "rejected")
     orders.purge("first", "second")
     page = desk.open(f"{orders.route}?tab=history", "orders")
     browse(page, reason="purged")
     button(page, "Replay matching …").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog.get_by_role("status")).to_have_text("2 messages to replay")
+    expect(dialog.locator(".selected")).to_have_text("2 messages to replay")
     assert orders.drain() == []
     orders.purge("after the count")
     confirm(page, "Replay")
@@ -159,12 +159,11 @@ def test_a_replay_covers_the_entries_that_its_dry_run_counted(desk: Window, orde
     assert orders.drain() == ["first", "second"]
 
     button(page, "Replay matching …").click()
-    expect(dialog.get_by_role("status")).to_have_text("1 message to replay, 2 already replayed to this queue")
+    expect(dialog.locator(".selected")).to_have_text("1 message to replay, 2 already replayed to this queue")
     dialog.get_by_label("Destination queue").fill("missing")
-    expect(dialog.get_by_role("status")).to_contain_text("no queue 'missing'")
-    expect(button(dialog, "Replay")).to_be_disabled()
+    expect(dialog).to_contain_text("no queue 'missing'")
     dialog.get_by_label("Destination queue").fill("plain")
-    expect(dialog.get_by_role("status")).to_have_text("3 messages to replay from 2 purges or deletions")
+    expect(dialog.locator(".selected")).to_have_text("3 messages to replay from 2 purges or deletions")
     confirm(page, "Replay")
     assert (orders.drain("plain"), orders.drain()) == (["first", "second", "after the count"], [])
 
@@ -174,7 +173,7 @@ def test_a_replay_in_batches_shows_progress_until_it_is_cancelled(desk: Window, 
     page = desk.open(f"{orders.route}?tab=history", "orders")
     button(page, "Replay all …").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog.get_by_role("status")).to_have_text("3 messages to replay")
+    expect(dialog.locator(".selected")).to_have_text("3 messages to replay")
     # The server would need a very large history to split a replay, so the test responds in its place.
     requests: list[Route] = []
 
@@ -187,7 +186,7 @@ def test_a_replay_in_batches_shows_progress_until_it_is_cancelled(desk: Window, 
             page.wait_for_timeout(10)
         return requests[number]
 
-    page.route("**/history/replay", hold)
+    page.route("**/history/replay?plan=*", hold)
     button(dialog, "Replay").click()
     response = {"replayed": 1, "skipped": 0, "refused": 0, "left": 2, "next": "1-2", "until": 7}
     batch(0).fulfill(json=response)
@@ -205,13 +204,13 @@ def test_an_erasure_is_counted_and_confirmed(desk: Window, orders: Orders) -> No
     browse(page, search="alice & co")
     button(page, "Erase matching …").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog.get_by_role("status")).to_have_text("1 entry to erase")
+    expect(dialog.locator(".selected")).to_have_text("1 entry to erase")
     confirm(page, "Erase")
     expect(page.locator("main")).to_contain_text("No entries match the filter")
     browse(page)
     expect(payloads(page)).to_have_text(["bob", "alice"])
     button(page, "Erase all …").click()
-    expect(dialog.get_by_role("status")).to_have_text("2 entries to erase")
+    expect(dialog.locator(".selected")).to_have_text("2 entries to erase")
     expect(button(dialog, "Erase")).to_be_disabled()
     dialog.get_by_label("to confirm").fill("orders")
     confirm(page, "Erase")

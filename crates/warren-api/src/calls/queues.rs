@@ -1,5 +1,7 @@
 //! Calls to the node that serves a queue. Messages are identified by the message numbers shown to operators.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use warren_types::groups::{GroupQuery, QueueControl, ScheduledAction};
@@ -38,6 +40,12 @@ call_types! {
         pub copy: bool,
         /// Whether to include the messages that are scheduled or wait for a retry.
         pub include_delayed: bool,
+        /// See [`Selection::ends`].
+        pub ends: Option<Vec<u64>>,
+        /// See [`Selection::origin`].
+        pub origin: Option<String>,
+        /// The number of messages after which the leader responds, so that the caller can show progress and cancel.
+        pub step: Option<u64>,
         /// The destination.
         pub to: MoveTo,
         /// The operator, for the queue's history.
@@ -53,6 +61,10 @@ call_types! {
         pub held: u64,
         /// Messages that were left in the source queue because no destination queue accepted them.
         pub refused: u64,
+        /// The part of `refused` whose destination is at its length limit.
+        pub full: u64,
+        /// Messages that may be in both queues, because of a failure or because only some destinations took them.
+        pub unconfirmed: u64,
         /// Messages that have not been examined yet.
         pub left: u64,
         /// Messages in the source queue that are scheduled or wait for a retry.
@@ -63,6 +75,71 @@ call_types! {
         pub until: UnixMillis,
         /// The virtual host's `max-bytes`, if the message at `next` would exceed it.
         pub reached_max_bytes: Option<u64>,
+    }
+
+    /// Selects among the messages that wait in a queue.
+    pub struct Selection {
+        /// The queue.
+        pub queue: QueueId,
+        /// Only the messages with these numbers; empty for all.
+        pub numbers: Vec<u64>,
+        /// The first message number.
+        pub from: u64,
+        /// Only messages that arrived up to this time. Default: now.
+        pub until: Option<UnixMillis>,
+        /// The number of the last message in each lane. Scheduled messages have too many lanes, so `until` limits those.
+        pub ends: Option<Vec<u64>>,
+        /// Only messages that contain this text; empty for all.
+        #[serde(with = "json")]
+        pub search: Bytes,
+        /// Whether `search` ignores case.
+        pub ignore_case: bool,
+        /// Only dead letters that were first dead-lettered from this queue.
+        pub origin: Option<String>,
+        /// Only the messages of one group: the queue's `x-group-by`, and the key.
+        pub group: Option<(String, Vec<u8>)>,
+        /// Whether to include the messages that wait for a retry.
+        pub retrying: bool,
+        /// Whether to include scheduled messages.
+        pub scheduled: bool,
+    }
+
+    /// Counts the selected messages, as far as one request may.
+    pub struct CountMessages {
+        /// The messages. Without `ends`, the leader ends the selection at the queue's last message.
+        pub selection: Selection,
+        /// Whether to count the dead letters by their original queue.
+        pub by_origin: bool,
+    }
+
+    /// The response to [`CountMessages`].
+    pub struct Counted {
+        /// The number of selected messages.
+        pub messages: u64,
+        /// The dead letters among them, by their original queue.
+        pub origins: BTreeMap<String, u64>,
+        /// The message number to continue from; `None` when the count is complete.
+        pub next: Option<u64>,
+        /// The selection's `until`.
+        pub until: UnixMillis,
+        /// The selection's `ends`.
+        pub ends: Vec<u64>,
+    }
+
+    /// Purges the selected messages, as far as one request may.
+    pub struct PurgeSelection {
+        /// The messages.
+        pub selection: Selection,
+        /// The operator and the purge, for the queue's history.
+        pub user: Actor,
+    }
+
+    /// The response to [`PurgeSelection`].
+    pub struct SelectionPurged {
+        /// The number of messages removed.
+        pub purged: u64,
+        /// The message number to continue from; `None` when the purge is complete.
+        pub next: Option<u64>,
     }
 
     /// Lists a queue's message groups.
@@ -110,6 +187,26 @@ call_types! {
         pub unacked: u64,
         /// The migration's counts, unless the leader is still loading them.
         pub tally: Option<Tally>,
+    }
+}
+
+impl Move {
+    /// Returns the messages that the request selects.
+    #[must_use]
+    pub fn selection(&self) -> Selection {
+        Selection {
+            queue: self.queue,
+            numbers: self.numbers.clone(),
+            from: self.from,
+            until: self.until,
+            ends: self.ends.clone(),
+            search: self.search.clone(),
+            ignore_case: self.ignore_case,
+            origin: self.origin.clone(),
+            group: None,
+            retrying: self.include_delayed,
+            scheduled: self.include_delayed,
+        }
     }
 }
 

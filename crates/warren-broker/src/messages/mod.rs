@@ -6,6 +6,8 @@ mod find;
 pub(crate) mod history;
 pub(crate) mod requests;
 mod scan;
+pub(crate) mod selected;
+mod selector;
 mod stored;
 mod throttle;
 pub(crate) mod transfer;

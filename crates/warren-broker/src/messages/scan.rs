@@ -161,6 +161,12 @@ pub(super) async fn ordered_lanes(source: &impl MessageSource) -> Option<Vec<Que
     Some(lanes)
 }
 
+/// Returns the number of the last message in each lane that is not scheduled.
+pub(super) fn lane_ends(lanes: &[QueueLane]) -> Vec<u64> {
+    let used = lanes.iter().filter(|lane| !lane.is_scheduled() && lane.last.0 > 0);
+    used.map(|lane| lane.number(lane.last)).collect()
+}
+
 /// The maximum work that one request may do.
 #[derive(Clone, Copy)]
 pub(super) struct WorkLimit {
@@ -173,6 +179,8 @@ pub(super) struct WorkLimit {
 pub(super) struct Scan<S = Inspector> {
     pub(super) inspector: S,
     parts: VecDeque<QueueLane>,
+    /// Whether the scan stops at `last` in each lane that is not scheduled, even if more messages have arrived.
+    is_bounded: bool,
     from: u64,
     limit: WorkLimit,
     searched: u64,
@@ -185,7 +193,16 @@ impl<S: MessageSource> Scan<S> {
     pub(super) async fn begin(inspector: S, from: u64, limit: WorkLimit) -> Option<Self> {
         let parts = ordered_lanes(&inspector).await?;
         let until = Instant::now() + limit.time;
-        Some(Self { inspector, parts: parts.into(), from, limit, searched: 0, bytes: 0, until })
+        Some(Self {
+            inspector,
+            parts: parts.into(),
+            is_bounded: false,
+            from,
+            limit,
+            searched: 0,
+            bytes: 0,
+            until,
+        })
     }
 
     /// In a stream, seeks to the first message that is not older than `since`.
@@ -209,6 +226,23 @@ impl<S: MessageSource> Scan<S> {
         self.parts.retain(|part| part.is_scheduled());
     }
 
+    /// Skips all scheduled messages.
+    pub(super) fn skip_scheduled(&mut self) {
+        self.parts.retain(|part| !part.is_scheduled());
+    }
+
+    /// Skips the messages after these numbers, which are the [ends](lane_ends) of the lanes at an earlier time.
+    pub(super) fn end_at(&mut self, ends: &[u64]) {
+        self.is_bounded = true;
+        self.parts.retain_mut(|part| {
+            let lane = *part;
+            let last = |end: &u64| lane.first_position_from(*end).filter(|last| lane.number(*last) == *end);
+            let last = if lane.is_scheduled() { Some(lane.last) } else { ends.iter().find_map(last) };
+            part.last = last.unwrap_or(lane.last);
+            last.is_some()
+        });
+    }
+
     /// Skips all messages before `number`.
     pub(super) fn skip_to(&mut self, number: u64) {
         self.from = self.from.max(number);
@@ -222,7 +256,11 @@ impl<S: MessageSource> Scan<S> {
                 continue;
             };
             let limits = (max_messages.clamp(1, CHUNK_MESSAGES), CHUNK_BYTES);
-            let (read, is_last) = self.inspector.read(part.stored, place, limits).await?;
+            let (mut read, mut is_last) = self.inspector.read(part.stored, place, limits).await?;
+            if self.is_bounded && !part.is_scheduled() {
+                is_last |= read.last().is_some_and(|last| last.position >= part.last);
+                read.retain(|stored| stored.position <= part.last);
+            }
             if is_last {
                 self.parts.pop_front();
             }

@@ -1,5 +1,6 @@
 //! Moves messages between queues for operators. Each message is republished, and the original is removed once
-//! the copy is stored. A failure in between may leave a duplicate, but never loses the message.
+//! the copy is stored. A failure in between may leave a duplicate, but never loses the message. A full
+//! destination refuses the copy, so a move pushes nothing out.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,14 +10,13 @@ use tokio::time::Instant;
 use warren_api::calls::{Move, MoveTo, Moved};
 use warren_catalogue::quota::{ROUND, Space};
 use warren_message::scheduling::{DELIVERY_TIME, delivery_time};
-use warren_message::{Lineage, Matcher, restore_dead_lettered, with_header};
+use warren_message::{Lineage, restore_dead_lettered, with_header};
 use warren_proto::shard::StoredMessage;
-use warren_queue::MessageStatus;
 use warren_types::history::{Cause, RemovalReason};
-use warren_types::{AMQPValue, Message, Position, QueueHost, SessionPublish, ShortStr};
+use warren_types::{AMQPValue, Message, QueueHost, QueueId, SessionPublish, ShortStr};
 
-use super::scan::{Inspector, MessageSource as _, Scan, ScannedMessage, WorkLimit, search};
-use crate::clock;
+use super::scan::{ScannedMessage, WorkLimit};
+use super::selector::Selector;
 use crate::cluster::Cluster;
 use crate::connections::registry::Outcome;
 use crate::limits::quota::{Quota, Quotas};
@@ -57,89 +57,131 @@ pub(crate) fn limit_error(moved: &Moved) -> Option<String> {
 /// serve the queue.
 async fn run(sessions: Arc<Sessions>, quotas: Arc<Quotas>, moving: Move) -> Option<Moved> {
     let vhost = sessions.cluster.catalogue().read().queue_by_id(moving.queue)?.vhost.clone();
-    let inspector = Inspector::new(&sessions, moving.queue)?;
-    let mut wanted: BTreeSet<u64> = moving.numbers.iter().copied().collect();
-    let moves_all = wanted.is_empty();
-    // A request that continues a move repeats the positions that are done.
-    wanted.retain(|number| *number >= moving.from);
-    let from = wanted.first().copied().unwrap_or(moving.from);
-    let mut scan = Scan::begin(inspector, from, WORK_LIMIT).await?;
-    let until = moving.until.unwrap_or_else(clock::now);
-    let mut moved = Moved { until, ..Moved::default() };
-    // Number of ready messages that were scanned and remain in the queue.
-    let mut stayed = 0;
-    // The first message that did not fit below `max-bytes`.
-    let mut stopped_at = None;
-    while !scan.is_exhausted() && stopped_at.is_none() {
-        let mut limit = BATCH_MESSAGES;
-        if !moves_all {
-            let Some(first) = wanted.first().copied() else { break };
-            scan.skip_to(first);
-            // Read only as far as the requested messages, because those in between are wasted work.
-            let near = wanted.range(first..first.saturating_add(BATCH_MESSAGES.into())).next_back();
-            limit = near.map_or(1, |last| u32::try_from(last - first + 1).unwrap_or(BATCH_MESSAGES));
+    let selector = Selector::begin(&sessions, moving.selection(), WORK_LIMIT).await?;
+    let moved = Moved { until: selector.until, ..Moved::default() };
+    let (quota, full) = (quotas.get(&vhost), BTreeSet::new());
+    let mut transfer = Transfer {
+        sessions: &sessions,
+        vhost: &vhost,
+        quota,
+        moving: &moving,
+        selector,
+        moved,
+        stayed: 0,
+        full,
+    };
+    while transfer.has_work() {
+        let next = transfer.selector.next();
+        if transfer.move_batch().await.is_none() {
+            // The next leader continues, and the caller must not lose these counts.
+            let moved = Moved { next, ..transfer.moved };
+            return (moved.moved + moved.refused + moved.unconfirmed > 0).then_some(moved);
         }
-        let mut read = scan.read(limit).await?;
-        if read.is_empty() {
-            break;
-        }
-        if !moves_all {
-            let passed = scan.next().unwrap_or(u64::MAX);
-            read.retain(|found| wanted.contains(&found.number));
-            let gone = wanted.range(..passed).count() - read.len();
-            moved.held += gone as u64;
-            wanted = wanted.split_off(&passed);
-        }
-        let came_before = |found: &ScannedMessage| found.stored.time <= until;
-        let all: Vec<Position> = read.iter().map(|found| found.stored.position).collect();
-        read.retain(came_before);
-        let chosen = search(read, Matcher::text(&moving.search, moving.ignore_case)).await;
-        let batch = Batch::take(&scan.inspector, all, chosen, &moving).await?;
-        let routed = |found: &ScannedMessage| {
-            route(&sessions.cluster, &vhost, &moving.to, found.stored.message.clone())
+    }
+    Some(transfer.finish().await)
+}
+
+/// The state of one request.
+struct Transfer<'a> {
+    sessions: &'a Arc<Sessions>,
+    vhost: &'a str,
+    quota: Option<Arc<Quota>>,
+    moving: &'a Move,
+    selector: Selector,
+    /// The result so far. Its `next` is the first message that did not fit below `max-bytes`.
+    moved: Moved,
+    /// The number of waiting messages that were examined and remain in the queue.
+    stayed: u64,
+    /// The destinations that have refused a message. They get no later one, which would overtake it.
+    full: BTreeSet<QueueId>,
+}
+
+impl Transfer<'_> {
+    fn has_work(&self) -> bool {
+        self.selector.has_work()
+            && self.moved.next.is_none()
+            && !self.has_reached_limit()
+            && self.moving.step.is_none_or(|step| self.moved.moved < step)
+    }
+
+    /// Dead letters have several destinations, so one that is full does not end their return.
+    fn has_reached_limit(&self) -> bool {
+        self.moved.full > 0 && self.moving.to != MoveTo::Origin
+    }
+
+    async fn move_batch(&mut self) -> Option<()> {
+        let Move { copy, to, user, numbers, .. } = self.moving;
+        let batch = match *copy {
+            true => self.selector.read(BATCH_MESSAGES).await?,
+            false => self.selector.withdraw(BATCH_MESSAGES).await?,
         };
-        let messages = batch.messages.iter().map(routed).collect();
-        let (outcomes, reached_max_bytes) = send(&sessions, quotas.get(&vhost), messages, &moving).await;
-        moved.reached_max_bytes = reached_max_bytes;
-        let mut positions = Vec::from_iter(batch.messages.iter().map(|found| found.stored.position));
-        let unsent = positions.split_off(outcomes.len().min(positions.len()));
-        stopped_at = batch.messages.get(outcomes.len()).map(|found| found.number);
-        moved.left = unsent.len() as u64;
-        let mut outcomes = outcomes.into_iter();
-        let (stored_positions, refused): (Vec<_>, Vec<_>) =
-            positions.into_iter().partition(|_| outcomes.next().flatten() == Some(Outcome::Stored));
-        (moved.moved, moved.refused) =
-            (moved.moved + stored_positions.len() as u64, moved.refused + refused.len() as u64);
-        stayed += batch.unselected + refused.len() as u64;
-        if moves_all {
-            stayed += if moving.copy { stored_positions.len() as u64 } else { 0 };
-        } else {
-            moved.held += batch.held;
+        self.stayed += batch.unselected;
+        self.moved.held += if numbers.is_empty() { 0 } else { batch.held };
+        let (mut messages, mut sent, mut staying) = (Vec::new(), Vec::new(), Vec::new());
+        for found in batch.messages {
+            let (number, stored) = (found.number, keep_due_time(found));
+            let publishes = route(&self.sessions.cluster, self.vhost, to, stored.message);
+            let queues =
+                Vec::from_iter(publishes.iter().flat_map(|(_, publish)| publish.queues.iter().copied()));
+            if queues.is_empty() || queues.iter().any(|queue| self.full.contains(queue)) {
+                self.moved.full += u64::from(!queues.is_empty());
+                staying.push(stored.position);
+            } else {
+                sent.push((number, stored.position, queues, publishes.len() > 1));
+                messages.push(publishes);
+            }
         }
-        if !moving.copy {
-            scan.inspector.restore([refused, unsent].concat()).await?;
-            scan.inspector
-                .remove(stored_positions, Cause::by_user(RemovalReason::Moved, &moving.user))
-                .await?;
+        let (outcomes, reached_max_bytes) =
+            send(self.sessions, self.quota.clone(), messages, self.moving).await;
+        let unsent = sent.split_off(outcomes.len().min(sent.len()));
+        self.moved.reached_max_bytes = reached_max_bytes;
+        (self.moved.next, self.moved.left) =
+            (unsent.first().map(|(number, ..)| *number), unsent.len() as u64);
+        let mut stored = Vec::new();
+        for ((_, position, queues, is_split), outcome) in sent.into_iter().zip(outcomes) {
+            if outcome == Some(Outcome::Stored) {
+                stored.push(position);
+                continue;
+            }
+            if outcome == Some(Outcome::Refused) {
+                self.moved.full += 1;
+                self.full.extend(queues);
+            }
+            self.moved.unconfirmed += u64::from(outcome.is_none() || is_split);
+            staying.push(position);
         }
+        let count = stored.len() as u64;
+        self.moved.refused += staying.len() as u64;
+        self.stayed += staying.len() as u64 + if *copy { count } else { 0 };
+        if !*copy {
+            staying.extend(unsent.iter().map(|(_, position, ..)| *position));
+            let (inspector, cause) = (self.selector.inspector(), Cause::by_user(RemovalReason::Moved, user));
+            if inspector.restore(staying).await.is_none() || inspector.remove(stored, cause).await.is_none() {
+                self.moved.unconfirmed += count;
+                return None;
+            }
+        }
+        self.moved.moved += count;
+        Some(())
     }
-    let (_, counts) = scan.inspector.parts().await?;
-    moved.delayed_left = counts.delayed;
-    if moves_all {
-        moved.next = stopped_at.or(scan.next());
-        let movable = counts.ready + if moving.include_delayed { counts.delayed } else { 0 };
-        moved.left = if moved.next.is_some() { movable.saturating_sub(stayed) } else { 0 };
-    } else if stopped_at.is_some() {
-        moved.next = stopped_at;
-        moved.left += wanted.len() as u64;
-    } else if scan.next().is_none() {
-        // The remaining positions are beyond the last message.
-        moved.held += wanted.len() as u64;
-    } else {
-        moved.next = wanted.first().copied();
-        moved.left = wanted.len() as u64;
+
+    async fn finish(self) -> Moved {
+        let mut moved = self.moved;
+        let counts = self.selector.inspector().parts().await.map(|(_, counts)| counts).unwrap_or_default();
+        moved.delayed_left = counts.delayed;
+        moved.next = moved.next.or_else(|| self.selector.next());
+        match (self.selector.numbers_left(), moved.next) {
+            (Some(numbers), Some(_)) => moved.left += numbers,
+            // The remaining positions are beyond the last message.
+            (Some(numbers), None) => moved.held += numbers,
+            (None, Some(_)) => {
+                let movable = counts.ready + if self.moving.include_delayed { counts.delayed } else { 0 };
+                moved.left = movable.saturating_sub(self.stayed);
+            }
+            (None, None) => {}
+        }
+        Moved { next: moved.next.filter(|_| !self.has_reached_limit()), ..moved }
     }
-    Some(moved)
 }
 
 /// The publishes that one message has been routed to.
@@ -181,52 +223,6 @@ fn growth_bytes(publishes: &Publishes, moving: &Move) -> u64 {
     let sizes =
         publishes.iter().flat_map(|(_, publish)| publish.queues.iter().map(|_| publish.message.size()));
     sizes.skip(usize::from(!moving.copy)).sum::<usize>() as u64
-}
-
-/// A batch of messages that is being moved.
-struct Batch {
-    messages: Vec<ScannedMessage>,
-    /// The number of selected messages that are not ready and cannot be moved.
-    held: u64,
-    /// The number of ready messages that were not selected.
-    unselected: u64,
-}
-
-impl Batch {
-    /// Withholds the selected ready messages from consumers. If they are only copied, the messages stay available
-    /// in the queue.
-    async fn take(
-        inspector: &Inspector,
-        all: Vec<Position>,
-        mut chosen: Vec<ScannedMessage>,
-        moving: &Move,
-    ) -> Option<Self> {
-        let statuses = inspector.statuses(all.clone()).await?;
-        let statuses = all.into_iter().zip(statuses);
-        let ready: BTreeSet<Position> = statuses
-            .filter(|(_, place)| match place {
-                Some(MessageStatus::Ready { .. }) => true,
-                Some(MessageStatus::Delayed) => moving.include_delayed,
-                Some(MessageStatus::Unacked { .. }) | None => false,
-            })
-            .map(|(position, _)| position)
-            .collect();
-        let asked = chosen.len() as u64;
-        chosen.retain(|found| ready.contains(&found.stored.position));
-        let unselected = (ready.len() - chosen.len()) as u64;
-        if !moving.copy && !chosen.is_empty() {
-            let messages = chosen.iter().map(|found| found.stored.clone()).collect();
-            let withdrawn = BTreeSet::from_iter(inspector.withdraw(messages, moving.include_delayed).await?);
-            chosen.retain(|found| withdrawn.contains(&found.stored.position));
-        }
-        let held = asked - chosen.len() as u64;
-        let with_due_time = |found: ScannedMessage| ScannedMessage {
-            number: found.number,
-            due_at: None,
-            stored: keep_due_time(found),
-        };
-        Some(Self { messages: chosen.into_iter().map(with_due_time).collect(), held, unselected })
-    }
 }
 
 /// Gives a message from a delayed exchange a delivery time, because its `x-delay` does not act again.
@@ -293,7 +289,7 @@ fn route(cluster: &Cluster, vhost: &str, to: &MoveTo, mut message: Message) -> P
     // collisions.
     let round = u32::try_from(random_u64() >> 33).unwrap_or_default() | 1 << 31;
     for (_, publish) in &mut publishes {
-        publish.round = round;
+        (publish.round, publish.is_move) = (round, true);
         publish.is_redrive = origin_id.is_some_and(|origin| publish.queues == [origin]);
     }
     publishes

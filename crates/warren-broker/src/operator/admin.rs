@@ -61,7 +61,8 @@ pub use self::history::{
 pub use self::links::{LinkReporter, PlannedQueue, settings_under_policy};
 pub use self::logins::{AUTH_CACHE_PARAMETER, OldPasswordInfo};
 pub use self::messages::{
-    Browse, Browsed, BrowsedMessage, MessageState, Move, MoveTo, Moved, Removal, RouteInfo,
+    Browse, Browsed, BrowsedMessage, CountMessages, Counted, MessageState, Move, MoveTo, Moved, Removal,
+    RouteInfo, Selection,
 };
 pub use self::partial::Partial;
 pub use self::preview::{

@@ -139,7 +139,7 @@ impl Operator {
 
 impl Operator {
     /// Finds a queue that is neither exclusive nor internal.
-    fn find_accessible(&self, vhost: &str, queue: &str) -> Result<Arc<QueueSpec>, AdminError> {
+    pub(super) fn find_accessible(&self, vhost: &str, queue: &str) -> Result<Arc<QueueSpec>, AdminError> {
         let spec = self.find(vhost, queue)?;
         check_not_locked(&spec)?;
         check_not_internal(vhost, queue)?;

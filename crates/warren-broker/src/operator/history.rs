@@ -252,6 +252,21 @@ impl Operator {
         from: Option<ReplayCursor>,
     ) -> BoxFuture<'a, Result<Undeleted, AdminError>> {
         Box::pin(async move {
+            let deleted = self.find_deleted(user, vhost, queue, id, from).await?;
+            self.undelete(&deleted, from).await
+        })
+    }
+
+    /// Returns the queue that [`Self::undelete_queue`] would restore, if the user may do that.
+    pub fn find_deleted<'a>(
+        &'a self,
+        user: Option<&'a Principal>,
+        vhost: &'a str,
+        queue: &'a str,
+        id: Option<QueueId>,
+        from: Option<ReplayCursor>,
+    ) -> BoxFuture<'a, Result<Arc<DeletedQueue>, AdminError>> {
+        Box::pin(async move {
             let is_meant = |spec: &QueueSpec| {
                 *spec.name == *queue && *spec.vhost == *vhost && id.is_none_or(|id| spec.id == id)
             };
@@ -262,7 +277,8 @@ impl Operator {
                 Some(restorable) => restorable.queue,
                 None => self.last_with_parked(is_meant).await?,
             };
-            self.undelete(user, &deleted, from).await
+            self.authorize_undelete(user, &deleted).await?;
+            Ok(deleted)
         })
     }
 }

@@ -112,6 +112,7 @@ impl Replay<'_> {
                 oversized: all.oversized + done.oversized,
                 superseded: all.superseded + done.superseded,
                 duplicates: all.duplicates + done.duplicates,
+                repeated: all.repeated + done.repeated,
                 missing: all.missing + done.missing,
                 left: done.left,
                 is_full: done.is_full,

@@ -17,14 +17,13 @@ use super::history::Growth;
 use crate::access::Principal;
 
 impl Operator {
+    /// The caller must have authorized the user.
     pub(super) async fn undelete(
         &self,
-        user: Option<&Principal>,
         deleted: &DeletedQueue,
         from: Option<ReplayCursor>,
     ) -> Result<Undeleted, AdminError> {
         let QueueSpec { id, vhost, name, durable, auto_delete, arguments, .. } = &*deleted.spec;
-        self.authorize_undelete(user, deleted).await?;
         self.broker.check_admitting()?;
         self.broker.linearize().await?;
         let created = self.find(vhost, name).is_err()
@@ -70,7 +69,7 @@ impl Operator {
     }
 
     /// Checks everything that a client would need in order to do the same.
-    async fn authorize_undelete(
+    pub(super) async fn authorize_undelete(
         &self,
         user: Option<&Principal>,
         deleted: &DeletedQueue,

@@ -260,7 +260,7 @@ impl DeadLetterPublisher {
                     // Either all destinations have the message, or none are left and some queues got it
                     // earlier. RabbitMQ also treats the latter as success.
                     Some(_) | None => {
-                        job.end(None);
+                        job.end_stored(&catalogue);
                         continue;
                     }
                 };
@@ -287,7 +287,7 @@ impl DeadLetterPublisher {
             // Another queue may now have the same name, so route again after refreshing the catalogue.
             Some(Outcome::QueueGone) => self.await_refresh(job),
             Some(Outcome::Refused) | None => self.give_up(job, DeadLetterFailure::Refused),
-            Some(Outcome::Stored) => job.end(None),
+            Some(Outcome::Stored) => job.end_stored(&self.sessions.cluster.catalogue().read()),
         }
     }
 }

@@ -107,7 +107,7 @@ pub(crate) enum HistoryCommand {
     /// Counts the duplicates in a batch of a dry run.
     CountDuplicates {
         batch: CountDuplicates,
-        answer: oneshot::Sender<Uncommitted<Result<u64, ControlError>>>,
+        answer: oneshot::Sender<Uncommitted<Result<Appended, ControlError>>>,
     },
     /// Pins a history for a replay, or renews the pin. The next `Erase` waits until that is committed.
     Pin { queue: QueueId, pin: u64 },

@@ -244,7 +244,7 @@ fn purge(target: &GroupTarget) -> Result<(), Failure> {
     let (request, connection) = (json!(target.request()?), &target.queue.connection);
     let api = connection.api()?;
     let response = api.request(WriteMethod::Post, &target.queue.path("groups/purge"), &request)?;
-    let GroupPurgeResult { purged, operation } = decode(response.clone())?;
+    let GroupPurgeResult { purged, operation, .. } = decode(response.clone())?;
     if purged == 0 && target.is_unknown(&api)? {
         return Err(Failure::missing(target.description()));
     }

@@ -4,8 +4,10 @@ use clap::{ArgGroup, Args};
 use serde_json::json;
 use warren_api::{BrowseResult, BrowsedMessage, MoveRequest, MoveResult, MoveTarget};
 
-use super::api::{Api, Failure, decode, encode};
+use super::api::{Api, Failure, WriteMethod, decode, encode};
+use super::batches::{Progress, interruptible, is_transient};
 use super::manage::VhostOption;
+use super::plan::{self, Consent};
 use super::table::Table;
 use super::{Connection, Output, pluralize, print_json, print_stdout};
 
@@ -66,6 +68,12 @@ pub(crate) struct MoveArguments {
     /// Ignore case in --search.
     #[arg(long, short, requires = "search")]
     ignore_case: bool,
+    /// Move only the dead letters that were first dead-lettered from this queue.
+    #[arg(long, value_name = "QUEUE")]
+    original_queue: Option<String>,
+    /// Only show the plan.
+    #[arg(long)]
+    dry_run: bool,
     /// Copy the messages instead of moving them.
     #[arg(long)]
     copy: bool,
@@ -135,24 +143,50 @@ pub(super) fn payload_preview(message: &BrowsedMessage) -> String {
 /// Runs `warren move`.
 pub(crate) fn move_messages(arguments: &MoveArguments) -> Result<(), Failure> {
     let path = format!("{}/move", path(&arguments.location, &arguments.queue));
+    if arguments.dry_run {
+        let plan = plan::preview(
+            &arguments.connection.api()?,
+            WriteMethod::Post,
+            &path,
+            &json!(move_request(arguments)),
+        )?;
+        return arguments.connection.print(plan, |plan| super::plan_text::render(&plan));
+    }
+    interruptible(|| move_batches(arguments, &path))
+}
+
+fn move_batches(arguments: &MoveArguments, path: &str) -> Result<(), Failure> {
     let api = arguments.connection.api()?;
     let (mut request, mut total) = (move_request(arguments), MoveResult::default());
+    let plan = plan::approve(&api, WriteMethod::Post, path, &json!(request), Consent::Requested)?;
+    let (path, mut progress) = (plan::with_token(path, &plan), Progress::new());
     // Each request moves one batch of a long queue, and returns the position of the next batch.
     loop {
-        let batch: MoveResult = api.post(&path, &request).inspect_err(|_| {
-            if total.moved > 0 {
-                eprintln!("before the error: {}", summary(&total, arguments.copy));
-            }
+        let batch: MoveResult = progress.send_once(|| {
+            api.post(&path, &request).inspect_err(|failure| {
+                if is_transient(&api, failure) {
+                    eprintln!("warning: the failed request may have sent more messages, and some may be in both queues");
+                }
+            })
         })?;
         total.moved += batch.moved;
         total.held += batch.held;
         total.refused += batch.refused;
-        total.left = batch.left;
+        total.full += batch.full;
+        total.unconfirmed += batch.unconfirmed;
+        // The node counts every message that it has not examined, also those outside the plan.
+        let planned = plan.selected_count.checked_sub(total.moved + total.held + total.refused);
+        total.left =
+            planned.filter(|_| plan.selected_count > 0).map_or(batch.left, |planned| planned.min(batch.left));
         total.delayed_left = batch.delayed_left;
         if batch.next.is_none() {
             break;
         }
+        progress.update(summary(&total, arguments.copy));
         (request.from, request.until) = (batch.next, Some(batch.until));
+    }
+    if total.unconfirmed > 0 {
+        eprintln!("warning: {} may be in both queues", pluralize(total.unconfirmed, "message"));
     }
     if arguments.connection.output == Output::Json {
         let MoveResult { moved, held, refused, left, delayed_left, .. } = total;
@@ -179,6 +213,12 @@ fn check_complete(api: &Api, arguments: &MoveArguments, total: &MoveResult) -> R
     if let Some(path) = target_path.filter(|_| total.moved == 0) {
         api.reject_missing(&path)?;
     }
+    if total.full > 0 {
+        let messages = pluralize(total.refused + total.left, "message");
+        return Err(Failure::Failed(format!(
+            "failed to send {messages} from {source} to {target}: the destination is at its length limit; consume messages or raise the limit"
+        )));
+    }
     if total.refused > 0 {
         let messages = pluralize(total.refused, "message");
         return Err(Failure::Failed(format!(
@@ -195,6 +235,11 @@ fn check_complete(api: &Api, arguments: &MoveArguments, total: &MoveResult) -> R
     }
     if let Some(text) = &arguments.search {
         return Err(Failure::Failed(format!("no ready message of {source} contains '{text}'")));
+    }
+    if let Some(origin) = &arguments.original_queue {
+        return Err(Failure::Failed(format!(
+            "no ready message of {source} is a dead letter from '{origin}'"
+        )));
     }
     let rest: BrowseResult = api.get_as(&format!("{}/messages?count=1&truncate=0", path(location, queue)))?;
     if total.delayed_left > 0 || rest.messages.iter().any(|message| message.state != "ready") {
@@ -241,6 +286,7 @@ fn move_request(arguments: &MoveArguments) -> MoveRequest {
         positions: (!arguments.position.is_empty()).then(|| arguments.position.clone()),
         search: arguments.search.clone(),
         ignore_case: arguments.ignore_case.then_some(true),
+        original_queue: arguments.original_queue.clone(),
         copy: arguments.copy.then_some(true),
         include_delayed: arguments.include_delayed.then_some(true),
         ..MoveRequest::default()

@@ -8,6 +8,7 @@ mod amqp_options;
 pub(crate) mod api;
 mod apply;
 pub(crate) mod backup;
+mod batches;
 pub(crate) mod check;
 mod compact;
 mod definitions;

@@ -8,7 +8,9 @@ use crate::escape::escaped;
 /// Formats a preview with its warnings.
 pub(super) fn render(preview: &Preview) -> String {
     let mut lines = Vec::new();
-    if !preview.selected.is_empty() {
+    if let Some(description) = &preview.selected_description {
+        lines.push(format!("{} {description}", preview.selected_count));
+    } else if !preview.selected.is_empty() {
         let more = preview.selected_count.saturating_sub(preview.selected.len() as u64);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
         lines.push(format!("{} selected: {}{more}", preview.selected_count, preview.selected.join(", ")));

@@ -131,7 +131,7 @@ pub(crate) fn queues(arguments: &QueuesArguments) -> Result<(), Failure> {
 
 fn purge(target: &QueueTarget, include_delayed: bool) -> Result<(), Failure> {
     let path = target.extension_path("purge");
-    let request = PurgeRequest { include_delayed: Some(include_delayed) };
+    let request = PurgeRequest { include_delayed: Some(include_delayed), from: None };
     let response = target.connection.api()?.request(WriteMethod::Post, &path, &json!(request))?;
     let operation = decode::<PurgeResult>(response.clone())?.operation;
     target.connection.print(response, |result: PurgeResult| {

@@ -2,7 +2,7 @@
 // Lists a queue's messages, and finds a listed message again. Its position does not identify it: a listing starts at
 // the next message if the position is vacant, and positions restart in a queue that is declared again.
 
-import { ApiError, getText, send } from "./api.js";
+import { ApiError, getText } from "./api.js";
 import { parseExact, stringify } from "./json.js";
 
 /**
@@ -64,25 +64,20 @@ export async function findAgain(listed, { whole = false } = {}) {
 /** @param {Message} message */
 export const goneError = ({ position, due_at }) => new Error(`Message #${position} is gone. It ${due_at ? "became due, or was deleted" : "was consumed, deleted"} or moved after it was listed.`);
 
-/** Sends a request that the node refuses if the queue was declared again after the message was listed.
+/** Makes the node refuse a request if the queue was declared again after the message was listed.
  * @param {Message} listed
- * @param {"POST" | "DELETE"} method
- * @param {string} path
- * @param {object} [body] */
-export async function sendToSameQueue(listed, method, path, body) {
-  try {
-    return await send(method, `${path}?queue_id=${listed.source.queueId ?? ""}`, body);
-  } catch (error) {
-    // The missing object may also be the destination of a move.
-    throw isNotFound(error) && !(await findAgain(listed)) ? goneError(listed) : error;
-  }
-}
+ * @param {string} path */
+export const inSameQueue = (listed, path) => `${path}?queue_id=${listed.source.queueId ?? ""}`;
 
 /** Sends a request that names a listed message by its position, or throws if the message is gone.
  * @param {Message} listed
- * @param {"POST" | "DELETE"} method
- * @param {string} path */
-export async function actOn(listed, method, path) {
+ * @param {() => Promise<any>} request */
+export async function actOn(listed, request) {
   if (!(await findAgain(listed))) throw goneError(listed);
-  await sendToSameQueue(listed, method, path, method === "POST" ? {} : undefined).catch((error) => Promise.reject(isNotFound(error) ? goneError(listed) : error));
+  try {
+    return await request();
+  } catch (error) {
+    const hasChanged = error instanceof ApiError && error.preview && !(await findAgain(listed));
+    throw isNotFound(error) || hasChanged ? goneError(listed) : error;
+  }
 }

@@ -19,17 +19,16 @@ import { path } from "./route.js";
  * @property {number} [missing] a lower bound on the messages that the history no longer has
  * @property {number} [lost] the part of `missing` that makes the replay incomplete
  * @property {number} [duplicates] entries whose original message has a copy in the destination
- * @property {number} [operations] the number of purges and deletions that the replay covers
- * @property {number} [completeSince] where the history begins, if the time range reaches back further
+ * @property {number} [repeated] replayed messages that an earlier replay has delivered too
  * @property {boolean} [hasMore] whether batches are left
  * @property {number} [until] the latest time of removal that is covered
  */
 
 /**
  * @typedef {object} RunOptions
- * @property {boolean} [dryRun] whether to only count the messages
+ * @property {(request: import("../ui/plan.js").Request) => Promise<any>} [execute] sends a request with the token of its plan
  * @property {AbortSignal} [signal] stops the run after the current request
- * @property {(progress: Progress) => void} [onProgress]
+ * @property {(done: number) => void} [onProgress]
  */
 
 /** The filters that select by a value which an entry shows, with their labels. */
@@ -64,26 +63,50 @@ async function runBatches(request, filter, { signal, onProgress }) {
   /** @type {Progress} */
   let sum = { done: 0, skipped: 0, refused: 0, until: filter.until };
   for (let from; from !== null && !signal?.aborted; ) {
-    const { replayed, erased, skipped = 0, refused = 0, oversized = 0, superseded = 0, missing = 0, lost = 0, duplicates = 0, operations = 0, complete_since, next, until } = await request(from, sum.until);
-    const scope = { lost: (sum.lost ?? 0) + lost, duplicates: (sum.duplicates ?? 0) + duplicates, operations: (sum.operations ?? 0) + operations, completeSince: sum.completeSince ?? complete_since ?? undefined };
+    const { replayed, erased, skipped = 0, refused = 0, oversized = 0, superseded = 0, missing = 0, lost = 0, duplicates = 0, repeated = 0, next, until } = await request(from, sum.until);
+    const scope = { lost: (sum.lost ?? 0) + lost, duplicates: (sum.duplicates ?? 0) + duplicates, repeated: (sum.repeated ?? 0) + repeated };
     sum = { done: sum.done + (replayed ?? erased), skipped: sum.skipped + skipped, refused, oversized: (sum.oversized ?? 0) + oversized, superseded: (sum.superseded ?? 0) + superseded, missing: (sum.missing ?? 0) + missing, hasMore: next !== null, until, ...scope };
     from = next;
-    onProgress?.(sum);
+    onProgress?.(sum.done);
   }
   return sum;
 }
 
+/** @param {import("../ui/plan.js").Request} request */
+const sendWithoutPlan = (request) => send(...request);
+
+/** @param {QueueName} queue
+ * @param {Filter & { to?: string, from?: unknown }} fields
+ * @returns {import("../ui/plan.js").Request} */
+export const replayRequest = (queue, fields) => ["POST", `${historyPath(queue)}/replay`, fields];
+
+/** @param {QueueName} queue
+ * @param {Filter & { from?: unknown }} fields
+ * @returns {import("../ui/plan.js").Request} */
+export const eraseRequest = (queue, fields) => ["DELETE", `${historyPath(queue)}?${queryOf(fields)}`];
+
 /** @param {QueueName} queue
  * @param {Filter} filter
  * @param {RunOptions & { to?: string }} options */
-export const replay = (queue, filter, { to, dryRun, ...options }) =>
-  runBatches((from, until) => send("POST", `${historyPath(queue)}/replay`, { ...filter, to, dry_run: dryRun, from, until }), filter, options);
+export const replay = (queue, filter, { to, execute = sendWithoutPlan, ...options }) => runBatches((from, until) => execute(replayRequest(queue, { ...filter, to, from, until })), filter, options);
 
 /** @param {QueueName} queue
  * @param {Filter} filter
  * @param {RunOptions} options */
-export const erase = (queue, filter, { dryRun, ...options }) =>
-  runBatches((from, until) => send("DELETE", `${historyPath(queue)}?${queryOf({ ...filter, dry_run: dryRun, from, until })}`), filter, options);
+export const erase = (queue, filter, { execute = sendWithoutPlan, ...options }) => runBatches((from, until) => execute(eraseRequest(queue, { ...filter, from, until })), filter, options);
+
+/** Repeats the request of a purge until its plan is complete. Returns the last response, with the totals.
+ * @param {import("../ui/plan.js").Request} request
+ * @param {RunOptions} options
+ * @returns {Promise<{ purged: number, operation?: number, delayed_left?: number, next?: number }>} */
+export async function purgeInBatches([method, route, body], { execute = sendWithoutPlan, signal, onProgress }) {
+  for (let purged = 0, from, operation; ; ) {
+    const part = await execute([method, route, { .../** @type {object} */ (body), from }]);
+    [purged, from, operation] = [purged + part.purged, part.next, part.operation ?? operation];
+    onProgress?.(purged);
+    if (from === undefined || signal?.aborted) return { ...part, purged, operation };
+  }
+}
 
 /** Describes the messages that a replay has left out. Each part starts with a comma.
  * @param {{ refused: number, oversized?: number, superseded?: number, duplicates?: number }} totals */
@@ -92,23 +115,28 @@ export const describeLeftOut = ({ refused, oversized, superseded, duplicates }) 
 
 /** @typedef {QueueName & { queue_id: number }} DeletedQueue */
 
+/** @param {DeletedQueue} queue
+ * @param {string} [from]
+ * @returns {import("../ui/plan.js").Request} */
+export const undeleteRequest = ({ vhost, name, queue_id }, from) => ["POST", path("warren", "queues", vhost, name, "undelete"), { queue_id, from }];
+
 /** Restores a deleted queue with its bindings and messages.
  * @param {DeletedQueue} queue
- * @param {(messages: number) => void} onProgress
- * @returns {Promise<{ done: number, refused: number, oversized: number, superseded: number, duplicates: number, missing: number, lostBindings: { source: string }[] }>} */
-export async function undelete({ vhost, name, queue_id }, onProgress) {
+ * @param {RunOptions} options
+ * @returns {Promise<{ done: number, refused: number, oversized: number, superseded: number, duplicates: number, missing: number, hasMore: boolean, lostBindings: { source: string }[] }>} */
+export async function undelete(queue, { execute = sendWithoutPlan, signal, onProgress }) {
   const total = { done: 0, refused: 0, oversized: 0, superseded: 0, duplicates: 0, missing: 0 };
   for (let from; ; ) {
-    const { replayed, refused, oversized, superseded, duplicates, missing, lost_bindings, next } = await send("POST", path("warren", "queues", vhost, name, "undelete"), { queue_id, from });
+    const { replayed, refused, oversized, superseded, duplicates, missing, lost_bindings, next } = await execute(undeleteRequest(queue, from));
     total.done += replayed;
     total.refused += refused;
     total.oversized += oversized;
     total.superseded += superseded;
     total.duplicates += duplicates;
     total.missing += missing;
-    if (next === null) return { ...total, lostBindings: lost_bindings };
+    onProgress?.(total.done);
+    if (next === null || signal?.aborted) return { ...total, hasMore: next !== null, lostBindings: lost_bindings };
     from = next;
-    onProgress(total.done);
   }
 }
 

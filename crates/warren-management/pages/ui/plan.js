@@ -12,12 +12,13 @@ import { notice } from "./parts.js";
 /** @typedef {{ operator: boolean, before: string | null, after: string | null }} PolicyChange */
 /** @typedef {{ name: string, before: unknown, after: unknown }} SettingChange */
 /** @typedef {{ vhost: string, action: string, queue_count: number, queues: string[], policies: PolicyChange[], settings: SettingChange[] }} Group */
-/** @typedef {{ plan: string, selected_count: number, selected: string[], overwrites: string[], losses: string[], queue_count: number, groups: Group[], removes_data: boolean, warnings: string[] }} Preview */
+/** @typedef {{ plan: string, selected_count: number, selected: string[], selected_description?: string, overwrites: string[], losses: string[], queue_count: number, groups: Group[], removes_data: boolean, warnings: string[] }} Preview */
 /** @typedef {[method: string, path: string, body?: unknown, headers?: Record<string, string>]} Request */
 
 /**
  * @typedef {object} PlanOptions
  * @property {(values: Values) => Request | null} request the change, or `null` while the form is incomplete
+ * @property {(refresh: () => void) => unknown} [progress] replaces the plan unless it returns `null`
  * @property {boolean} [requested] whether the loss is the purpose of the action, so that it needs no checkbox; by default, `danger`
  * @property {(execute: (request?: Request) => Promise<any>, values: Values, preview: Preview) => Promise<unknown>} [run] `execute` sends a request with the plan's token
  */
@@ -44,7 +45,7 @@ export function openPlanDialog(options) {
   const live = new LivePlan();
   return openDialog({
     ...options,
-    summary: (values, refresh) => html`${live.show(() => request(values), refresh)}
+    summary: (values, refresh) => html`${options.progress?.(refresh) ?? live.show(() => request(values), refresh)}
       ${live.preview?.removes_data && !requested ? html`<label class="check"><input type="checkbox" name="force" required /> Accept the loss of data</label>` : nothing}`,
     isReady: () => !live.isLoading && isReady(),
     ignoresEnter: () => live.preview?.removes_data === true,
@@ -65,7 +66,7 @@ export function openPlanDialog(options) {
 
 /** Renders a plan, most serious part first.
  * @param {Preview} preview */
-export function renderPlan({ selected_count = 0, selected = [], overwrites = [], losses = [], queue_count, groups, removes_data, warnings }) {
+export function renderPlan({ selected_count = 0, selected = [], selected_description, overwrites = [], losses = [], queue_count, groups, removes_data, warnings }) {
   const unlisted = queue_count - groups.reduce((sum, group) => sum + group.queue_count, 0);
   const others = warnings.filter((warning) => !losses.includes(warning));
   /** @param {"bad" | "warn"} severity
@@ -73,11 +74,12 @@ export function renderPlan({ selected_count = 0, selected = [], overwrites = [],
    * @param {string[]} sentences */
   const list = (severity, title, sentences) => (sentences.length ? html`<div class="warnings">${notice(severity, title, sentences.map((sentence) => html`<span>${escapeInvisible(sentence)}</span>`))}</div>` : nothing);
   return html`<section class="preview" aria-label="Plan">
-    ${selected_count || selected.length ? html`<p class="selected"><b>${count(selected_count)} selected</b>${selected.length ? `: ${names(selected, selected_count, selected.length)}` : ""}</p>` : nothing}
+    ${selected_description ? html`<p class="selected" role="status"><b>${count(selected_count)}</b> ${escapeInvisible(selected_description)}</p>` : nothing}
+    ${!selected_description && (selected_count || selected.length) ? html`<p class="selected"><b>${count(selected_count)} selected</b>${selected.length ? `: ${names(selected, selected_count, selected.length)}` : ""}</p>` : nothing}
     ${removes_data && !losses.length ? list("bad", "Data can be lost", others) : [list("bad", "Data can be lost", losses), list("warn", "Check before you continue", others)]}
     ${list("warn", "Overwrites", overwrites)}
     ${groups.map(renderGroup)}
-    ${groups.length || selected_count || warnings.length || overwrites.length ? nothing : html`<p class="note">No queue is affected.</p>`}
+    ${groups.length || selected_count || selected_description || warnings.length || overwrites.length ? nothing : html`<p class="note">No queue is affected.</p>`}
     ${unlisted > 0 ? html`<p class="note">Other changes affect ${plural(unlisted, "more queue")}.</p>` : nothing}
   </section>`;
 }

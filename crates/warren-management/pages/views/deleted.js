@@ -3,9 +3,10 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { UNKNOWN, count, plural, time } from "../core/format.js";
-import { describeLeftOut, queryOf, undelete } from "../core/history.js";
+import { describeLeftOut, queryOf, undelete, undeleteRequest } from "../core/history.js";
 import { href, path } from "../core/route.js";
-import { notify, openDialog } from "../ui/dialog.js";
+import { notify } from "../ui/dialog.js";
+import { openJobDialog } from "../ui/job.js";
 import { card, pairs } from "../ui/parts.js";
 import { pager, table } from "../ui/table.js";
 
@@ -13,16 +14,18 @@ const PAGE_SIZE = 10;
 
 /** Restores queues and reports the result. Throws if messages are left or lost.
  * @param {import("../core/history.js").DeletedQueue[]} queues
- * @param {(messages: number) => void} onProgress */
-export async function restore(queues, onProgress) {
+ * @param {import("../core/history.js").RunOptions} options */
+export async function restore(queues, options) {
   let [messages, refused, oversized, superseded, duplicates, missing] = [0, 0, 0, 0, 0, 0];
   /** @type {Set<string>} */
   const lost = new Set();
   for (const queue of queues) {
-    const result = await undelete(queue, (done) => onProgress(messages + done));
+    const result = await undelete(queue, { ...options, onProgress: (done) => options.onProgress?.(messages + done) });
     [messages, refused, missing] = [messages + result.done, refused + result.refused, missing + result.missing];
     [oversized, superseded, duplicates] = [oversized + result.oversized, superseded + result.superseded, duplicates + result.duplicates];
     for (const { source } of result.lostBindings) lost.add(source);
+    const hasMore = result.hasMore || queue !== queues.at(-1);
+    if (hasMore && options.signal?.aborted) throw new Error(`${plural(messages, "message")} restored, the rest cancelled. Restore again to continue.`);
   }
   if (lost.size > 0) notify(`Failed to restore bindings from: ${[...lost].join(", ")}`, "bad");
   const text = `${queues.length === 1 ? "Queue" : plural(queues.length, "queue")} restored with ${plural(messages, "message")}${describeLeftOut({ refused, oversized, superseded, duplicates })}`;
@@ -82,21 +85,14 @@ export class DeletedQueues {
 
   /** @param {any} queue */
   async #restore(queue) {
-    let [progress, redraw] = ["", () => {}];
-    await openDialog({
+    await openJobDialog({
       title: `Restore queue ${queue.name}?`,
-      body: (_, refresh) => {
-        redraw = refresh;
-        return html`<p>The queue is declared again with its arguments and ${plural(queue.bindings, "binding")}, and the messages that it held are returned. If a queue with this name exists, it receives the bindings and messages.</p>
-          ${pairs(queue.arguments)}
-          <p class="note" role="status">${progress}</p>`;
-      },
+      body: html`<p>The queue is declared again with its arguments and ${plural(queue.bindings, "binding")}, and the messages that it held are returned. If a queue with this name exists, it receives the bindings and messages.</p>
+        ${pairs(queue.arguments)}`,
       action: "Restore",
-      run: () =>
-        restore([queue], (messages) => {
-          progress = `${plural(messages, "message")} restored so far`;
-          redraw();
-        }),
+      verb: "restored",
+      request: () => undeleteRequest(queue),
+      run: (job) => restore([queue], job),
     });
     this.#context.reload();
   }

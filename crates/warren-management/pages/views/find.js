@@ -165,7 +165,7 @@ function item(vhost, match) {
   if (typeof death?.queue === "string") details.push(["Dead letter from", html`${queueLinks(vhost, [death.queue])} (${String(death.reason)})`]);
   return html`<li>
     <header>
-      <a class="user-key" href=${href(["queues", vhost, queue], { tab: isRemoved ? "history" : "messages" })}><b>${escapeInvisible(queue)}</b></a>
+      <a class="user-key" href=${href(["queues", vhost, queue], isRemoved ? { tab: "history", entry: String(match.position) } : { tab: "messages", position: String(match.position) })}><b>${escapeInvisible(queue)}</b></a>
       <span>#${isRemoved ? match.original_position : match.position}</span>
       ${isRemoved ? [match.parked ? state("warn", "parked") : nothing, reasonLabel(match.reason)] : state(SEVERITIES[match.state] ?? "idle", match.state.replace("_", "-"))}
       ${messageSummary(match)}

@@ -4,8 +4,9 @@
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
 import { count, duration, escapeInvisible, plural } from "../core/format.js";
-import { historyTtl } from "../core/history.js";
+import { historyTtl, purgeInBatches } from "../core/history.js";
 import { notify, openDialog, reportResult } from "../ui/dialog.js";
+import { openJobDialog } from "../ui/job.js";
 import { badge, empty, facts, loaded, state } from "../ui/parts.js";
 import { searchField, table } from "../ui/table.js";
 
@@ -179,18 +180,22 @@ export class Groups {
 
   /** @param {Group} group */
   async #purge(group) {
-    const succeeded = await openDialog({
+    /** @type {import("../ui/plan.js").Request} */
+    const request = ["POST", `${this.#path}/purge`, { key_base64: group.key_base64 }];
+    const hasRun = await openJobDialog({
       title: "Purge this group?",
       body: html`<p class="effect">${keyLabel(group)}</p>
-        <p>This ${this.#keepsHistory ? "removes" : "permanently deletes"} the group's ready messages and those that are waiting for a retry (currently ${count(group.messages_ready + group.messages_delayed)}). Unacknowledged and scheduled messages stay.${this.#keepsHistory ? " You can replay the purged messages from the History tab." : ""}</p>`,
+        <p>This ${this.#keepsHistory ? "removes" : "permanently deletes"} the group's ready messages and those that are waiting for a retry. Unacknowledged and scheduled messages stay.${this.#keepsHistory ? " You can replay the purged messages from the History tab." : ""}</p>`,
       action: "Purge",
       danger: true,
-      run: async () => {
-        const { purged } = await send("POST", `${this.#path}/purge`, { key_base64: group.key_base64 });
-        notify(`${plural(purged, "message")} purged`);
+      verb: "purged",
+      request: () => request,
+      run: async (job) => {
+        const { purged, next } = await purgeInBatches(request, job);
+        notify(`${plural(purged, "message")} purged${next ? ", the rest cancelled" : ""}`, next ? "bad" : "good");
       },
     });
-    if (succeeded) this.#context.reload();
+    if (hasRun) this.#context.reload();
   }
 
   /** @param {Group} [group] if absent, the dialog asks for a key */

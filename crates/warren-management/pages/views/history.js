@@ -69,6 +69,8 @@ export class QueueHistory {
    * @param {import("../core/history.js").QueueName} queue */
   constructor(context, queue) {
     [this.#context, this.#queue] = [context, queue];
+    const entry = context.route.params.get("entry");
+    if (entry) [this.#filter, this.#fields] = [{ entry }, { field: "entry", value: entry }];
   }
 
   /** The API path of the summary. */

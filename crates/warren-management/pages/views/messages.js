@@ -3,13 +3,15 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
-import { actOn, browse, findAgain, goneError, payloadBytes, sendToSameQueue } from "../core/browse.js";
-import { bytes, count, plural, time } from "../core/format.js";
+import { actOn, browse, findAgain, goneError, inSameQueue, payloadBytes } from "../core/browse.js";
+import { bytes, count, escapeInvisible, plural, time } from "../core/format.js";
 import { indent } from "../core/json.js";
 import { path } from "../core/route.js";
 import { openDialog, errorMessage, notify, valuesOf } from "../ui/dialog.js";
-import { badge, empty, pairs, state } from "../ui/parts.js";
+import { badge, empty, notice, pairs, state } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { download } from "./definitions.js";
+import { moveDialog } from "./move.js";
 
 /** @typedef {import("../core/browse.js").Message} Message */
 
@@ -72,15 +74,40 @@ export function messageContent(message) {
  * @param {Message} message */
 export const savePayload = (prefix, message) => download(`${prefix}-${message.position}${message.payload_encoding === "base64" ? ".bin" : ".txt"}`, payloadBytes(message));
 
+/** Shows which message a dialog is about.
+ * @param {Message} message */
+const identify = (message) => html`<p>
+    <b>#${message.position}</b> ${message.due_at ? `due ${time(message.due_at)}` : nothing}
+    ${message.message_key ? html`key <code class="user-key">${escapeInvisible(message.message_key)}</code>` : nothing} ${messageSummary(message)}
+  </p>
+  <pre class="excerpt" tabindex="0">${body(message)}${message.truncated ? " …" : ""}</pre>`;
+
+/** Asks for confirmation, and deletes a message. A delayed one has a route of its own.
+ * @param {string} queuePath the queue's path in the HTTP API
+ * @param {Message} message */
+export function deleteMessage(queuePath, message) {
+  const isDelayed = message.state === "delayed";
+  const route = isDelayed ? `${queuePath}/scheduled/${message.position}` : `/warren${queuePath}/messages/${message.position}`;
+  return openPlanDialog({
+    title: `Delete ${isDelayed ? "scheduled " : ""}message #${message.position}?`,
+    body: html`${identify(message)}<p class="note">The message is not dead-lettered.</p>`,
+    action: "Delete",
+    danger: true,
+    request: () => ["DELETE", inSameQueue(message, route)],
+    run: (execute) => actOn(message, execute),
+    done: "Message deleted",
+  });
+}
+
 /** Asks for confirmation, and makes a delayed message ready.
  * @param {string} queuePath the queue's path in the HTTP API
  * @param {Message} message */
 export const deliverNow = (queuePath, message) =>
   openDialog({
     title: "Deliver this message now?",
-    body: html`<p>The message becomes ready before its due time. Pauses and rate limits still apply.</p>`,
+    body: html`${identify(message)}<p>The message becomes ready before its due time. Pauses and rate limits still apply.</p>`,
     action: "Deliver now",
-    run: () => actOn(message, "POST", `${queuePath}/scheduled/${message.position}/deliver`),
+    run: () => actOn(message, () => send("POST", inSameQueue(message, `${queuePath}/scheduled/${message.position}/deliver`), {})),
     done: "Message is ready for delivery",
   });
 
@@ -92,7 +119,13 @@ export class Messages {
   #isBusy = false;
   #isLoaded = false;
   /** @type {Set<Message>} */ #selected = new Set();
-  /** @type {Record<string, string>} */ #filter = {};
+  /** The filter of the list. @type {Record<string, string>} */ #filter = {};
+  /** What the form shows, which the user may not have submitted yet. @type {Record<string, string>} */ #fields = {};
+  /** The position of the message that a link has opened. */
+  #linked = "";
+  #lastLink = "";
+  /** The queue's length when the list was last found empty. */
+  #checkedLength = 0;
   /** @type {import("../app.js").Context} */ #here;
   /** @type {string} */ #name;
   /** @type {string} */ #path;
@@ -130,6 +163,7 @@ export class Messages {
       if (from === null) this.#selected.clear();
     } catch (error) {
       this.#failed = errorMessage(error);
+      if (from === null) [this.#list, this.#next, this.#selected] = [[], null, new Set()];
     }
     [this.#isBusy, this.#isLoaded] = [false, true];
     this.#here.refresh();
@@ -137,34 +171,63 @@ export class Messages {
 
   /** @param {any} queue */
   view(queue) {
-    if (!this.#isLoaded && !this.#isBusy) queueMicrotask(() => this.#load());
-    const isStream = queue.type === "stream";
+    const link = this.#here.route.params.get("position") ?? "";
+    if (link && link !== this.#lastLink) {
+      this.#fields = this.#filter = { from: link };
+      [this.#linked, this.#isLoaded] = [link, false];
+    }
+    this.#lastLink = link;
+    const length = (queue.messages ?? 0) + (queue.messages_delayed ?? 0);
+    // A search may read the whole queue, so only the user repeats it.
+    if (this.#isLoaded && !this.#isBusy && this.#list.length === 0 && !this.#filter.search && !this.#failed && length !== this.#checkedLength) {
+      [this.#checkedLength, this.#isLoaded] = [length, length === 0];
+    }
+    if (!this.#isLoaded && !this.#isBusy) queueMicrotask(() => this.#isBusy || this.#load());
+    const [isStream, fields] = [queue.type === "stream", this.#fields];
+    const input = (/** @type {Event} */ event) => {
+      this.#fields = valuesOf(/** @type {HTMLFormElement} */ (event.currentTarget));
+      this.#here.refresh();
+    };
     const submit = (/** @type {SubmitEvent} */ event) => {
       event.preventDefault();
-      this.#filter = valuesOf(/** @type {HTMLFormElement} */ (event.target));
-      void this.#load();
+      input(event);
+      this.#applyFilter();
     };
+    const isLinkedGone = this.#linked && this.#isLoaded && !this.#failed && String(this.#list[0]?.position) !== this.#linked;
     return html`
-      <form class="filters" @submit=${submit}>
-        <input class="search" name="search" type="search" data-search placeholder="Search headers and payloads  ( / )" aria-label="Search headers and payloads" />
-        <label class="check"><input type="checkbox" name="ignore_case" /> Ignore case</label>
-        <label class="inline">From ${isStream ? "offset" : "position"} <input name="from" type="number" min="0" placeholder="first" /></label>
-        ${isStream ? html`<label class="inline">or time <input name="time" type="datetime-local" /></label>` : nothing}
+      <form class="filters" @submit=${submit} @input=${input}>
+        <input class="search" name="search" type="search" data-search placeholder="Search headers and payloads  ( / )" aria-label="Search headers and payloads" value=${fields.search ?? ""} />
+        <label class="check"><input type="checkbox" name="ignore_case" ?checked=${Boolean(fields.ignore_case)} /> Ignore case</label>
+        <label class="inline">From ${isStream ? "offset" : "position"} <input name="from" type="number" min="0" placeholder="first" value=${fields.from ?? ""} /></label>
+        ${isStream ? html`<label class="inline">or time <input name="time" type="datetime-local" value=${fields.time ?? ""} /></label>` : nothing}
         <button class="main">Browse</button>
       </form>
+      ${isLinkedGone ? notice("calm", "Not found", `Message #${this.#linked} is no longer waiting in this queue. The list starts after it.`) : nothing}
       <p class="note">Browsing does not consume messages, reorder them or mark them as redelivered.</p>
       ${this.#failed ? html`<p class="failed" role="alert">${this.#failed}</p>` : nothing}
       ${this.#selected.size > 0 ? this.#tools(isStream) : isStream || this.#list.length === 0 ? nothing : this.#allTools()}
-      ${this.#list.length > 0
-        ? html`<ol class="message-list">${this.#list.map((message) => this.#message(message, isStream))}</ol>`
-        : this.#isBusy
-          ? html`<div class="loading" role="status" aria-label="loading"></div>`
-          : empty(this.#filter.search ? "No messages match the search" : "Queue is empty", this.#searched ? `${plural(this.#searched, "message")} searched` : nothing)}
+      ${this.#list.length > 0 ? html`<ol class="message-list">${this.#list.map((message) => this.#message(message, isStream))}</ol>` : this.#placeholder(isStream)}
       <div class="under">
         ${this.#next === null ? nothing : html`<button ?disabled=${this.#isBusy} @click=${() => this.#load(this.#next)}>Load more</button>`}
         <span class="note">${plural(this.#list.length, "message")} shown${this.#filter.search ? `, ${count(this.#searched)} searched` : ""}</span>
       </div>
     `;
+  }
+
+  #applyFilter() {
+    [this.#filter, this.#linked] = [this.#fields, ""];
+    void this.#load();
+  }
+
+  /** @param {boolean} isStream */
+  #placeholder(isStream) {
+    if (this.#isBusy || !this.#isLoaded) return html`<div class="loading" role="status" aria-label="loading"></div>`;
+    if (this.#failed) return nothing;
+    const { search, from, time: since } = this.#filter;
+    if (this.#next !== null) return empty("No matches so far", "Load more to continue the search.");
+    if (search) return empty("No messages match the search", `${plural(this.#searched, "message")} searched. Browse again to include new messages.`);
+    if (from || since) return empty(`No messages from this ${!from ? "time" : isStream ? "offset" : "position"} on`);
+    return empty("Queue is empty", "New messages appear here.");
   }
 
   /** @param {Message} message
@@ -177,7 +240,7 @@ export class Messages {
       this.#here.refresh();
     };
     const severities = /** @type {const} */ ({ ready: "good", unacked: "calm", delayed: "idle", removed: "idle" });
-    return html`<li>
+    return html`<li aria-current=${String(position) === this.#linked ? "true" : nothing}>
       <header>
         ${isStream ? nothing : html`<input type="checkbox" aria-label="select message ${position}" .checked=${this.#selected.has(message)} @change=${select} />`}
         <b>#${position}</b>
@@ -198,19 +261,19 @@ export class Messages {
     const selected = [...this.#selected];
     return html`<div class="selection-bar" role="status">
       <b>${plural(selected.length, "message")} selected</b>
-      <button data-write @click=${() => this.#move(selected, false)}>Move …</button>
-      <button data-write @click=${() => this.#move(selected, true)}>Copy …</button>
-      <button data-write @click=${() => this.#returnDeadLetters(selected)}>Return to original queue …</button>
+      <button data-write @click=${() => this.#move("Move", selected)}>Move …</button>
+      <button data-write @click=${() => this.#move("Copy", selected)}>Copy …</button>
+      <button data-write @click=${() => this.#move("Return", selected)}>Return to original queue …</button>
       ${isStream ? nothing : html`<button class="quiet" @click=${() => (this.#selected.clear(), this.#here.refresh())}>Clear selection</button>`}
     </div>`;
   }
 
   #allTools() {
-    const what = this.#filter.search ? "matching" : "ready";
+    const what = this.#fields.search || Number(this.#fields.from) ? "matching" : "ready";
     return html`<div class="under">
-      <button data-write @click=${() => this.#move(undefined, false)}>Move all ${what} …</button>
-      <button data-write @click=${() => this.#move(undefined, true)}>Copy all ${what} …</button>
-      <button data-write @click=${() => this.#returnDeadLetters(undefined)}>Return dead letters …</button>
+      <button data-write @click=${() => this.#move("Move")}>Move all ${what} …</button>
+      <button data-write @click=${() => this.#move("Copy")}>Copy all ${what} …</button>
+      <button data-write @click=${() => this.#move("Return")}>Return dead letters …</button>
     </div>`;
   }
 
@@ -227,72 +290,30 @@ export class Messages {
 
   /** @param {Message} message */
   async #delete(message) {
-    const run = () => actOn(message, "DELETE", `${this.#path}/messages/${message.position}`);
-    if (await openDialog({ title: `Delete message #${message.position}?`, action: "Delete", danger: true, run, done: "Message deleted" })) void this.#load();
+    if (!(await deleteMessage(this.#queuePath, message))) return;
+    this.#list = this.#list.filter((other) => other !== message);
+    this.#selected.delete(message);
+    this.#linked = "";
+    if (this.#list.length === 0 && this.#next !== null) void this.#load(this.#next);
+    this.#here.refresh();
+    this.#here.reload();
   }
 
   /** @param {Message} message */
   async #deliver(message) {
-    if (await deliverNow(this.#queuePath, message)) void this.#load();
+    if (await deliverNow(this.#queuePath, message)) this.#applyFilter();
   }
 
-  /** @param {Message[] | undefined} selected
-   * @param {boolean} copy */
-  #move(selected, copy) {
-    const verb = copy ? "Copy" : "Move";
-    return this.#run(`${verb} ${selected ? plural(selected.length, "message") : `all ${this.#filter.search ? "matching" : "ready"} messages`}`, verb, selected, copy, html`
-      <label>Destination queue <input name="queue" autocomplete="off" /></label>
-      <p class="note">or</p>
-      <label>Destination exchange <input name="exchange" autocomplete="off" /></label>
-      <label>Routing key <input name="key" autocomplete="off" /></label>
-    `, ({ queue, exchange = "", key }) => {
-      if (!queue && !exchange) throw new Error("Enter a destination queue or exchange.");
-      return { exchange: queue ? "" : exchange, routing_key: queue || key };
-    });
-  }
-
-  /** @param {Message[] | undefined} selected */
-  #returnDeadLetters(selected) {
-    return this.#run("Return dead letters", "Return", selected, false, html`<p>Each message moves to the queue that first dead-lettered it. Other messages stay in this queue.</p>`, () => "to_origin");
-  }
-
-  /** @param {string} title
-   * @param {string} action
-   * @param {Message[] | undefined} selected
-   * @param {boolean} copy
-   * @param {object} fields
-   * @param {(values: Record<string, string>) => object | "to_origin"} target */
-  async #run(title, action, selected, copy, fields, target) {
-    const succeeded = await openDialog({
-      title,
-      body: html`${fields}<label class="check"><input type="checkbox" name="delayed" /> Include delayed messages</label>`,
-      action,
-      run: async (values) => {
-        const to = target(values);
-        const search = selected ? undefined : this.#filter.search || undefined;
-        /** @type {Message[]} */
-        const found = [];
-        for (const message of selected ?? []) if (await findAgain(message)) found.push(message);
-        const gone = (selected?.length ?? 0) - found.length;
-        if (selected?.[0] && found.length === 0) throw gone === 1 ? goneError(selected[0]) : new Error("The selected messages are gone.");
-        const body = { positions: selected && found.map(({ position }) => position), search, ignore_case: search && this.#filter.ignore_case ? true : undefined, copy, include_delayed: values.delayed === "on", ...(to === "to_origin" ? { to_origin: true } : { to }) };
-        const sum = { moved: 0, held: 0, refused: 0, delayed: 0 };
-        // The server moves one batch per request, and returns the position to continue from.
-        for (let where = {}; ; ) {
-          const [route, batch] = [`${this.#path}/move`, { ...body, ...where }];
-          const part = await (found[0] ? sendToSameQueue(found[0], "POST", route, batch) : send("POST", route, batch));
-          for (const key of /** @type {const} */ (["moved", "held", "refused"])) sum[key] += part[key];
-          sum.delayed = copy ? 0 : part.delayed_left;
-          if (part.next === null) break;
-          where = { from: part.next, until: part.until };
-        }
-        const others = [gone ? `${count(gone)} gone` : "", sum.held ? `${count(sum.held)} skipped (not ready)` : "", sum.refused ? `${count(sum.refused)} not accepted by any queue` : "", sum.delayed ? `${count(sum.delayed)} delayed left` : ""];
-        notify([`${plural(sum.moved, "message")} ${copy ? "copied" : "moved"}`, ...others].filter(Boolean).join(", "), gone + sum.held + sum.refused > 0 ? "bad" : "good");
-      },
-    });
-    if (succeeded) {
-      void this.#load();
-      this.#here.reload();
-    }
+  /** Without `selected`, the action covers what the form shows, even if the user has not submitted it.
+   * @param {"Move" | "Copy" | "Return"} action
+   * @param {Message[]} [selected] */
+  async #move(action, selected = []) {
+    const { search, ignore_case, from } = this.#fields;
+    const filter = { search: search || undefined, ignore_case: search && ignore_case ? true : undefined, from: Number(from) || undefined };
+    const listed = this.#list;
+    if (selected.length === 0 && this.#fields !== this.#filter) this.#applyFilter();
+    if (!(await moveDialog(action, { path: this.#path, selected, filter, listed }))) return;
+    this.#applyFilter();
+    this.#here.reload();
   }
 }

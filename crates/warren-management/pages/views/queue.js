@@ -4,11 +4,12 @@
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { ApiError, ONLY_NEW, send } from "../core/api.js";
 import { bytes, change, count, duration, formatValue, plural, rate } from "../core/format.js";
-import { historyTtl, trackDeletion, trackPurge } from "../core/history.js";
+import { historyTtl, purgeInBatches, trackDeletion, trackPurge } from "../core/history.js";
 import { canBrowse, isReadOnly } from "../core/role.js";
 import { exchangeInPath, href, path } from "../core/route.js";
 import { Samples } from "../core/samples.js";
 import { notify, openDialog, reportResult } from "../ui/dialog.js";
+import { openJobDialog } from "../ui/job.js";
 import { badge, card, empty, facts, head, isAbsent, loaded, notice, state, tabs } from "../ui/parts.js";
 import { openPlanDialog } from "../ui/plan.js";
 import { pager, table } from "../ui/table.js";
@@ -75,20 +76,25 @@ export function queue(context) {
   };
   /** @param {number} ttl the queue's `history-ttl` */
   const purge = async (ttl) => {
-    const succeeded = await openDialog({
+    /** @param {Record<string, string>} values
+     * @returns {import("../ui/plan.js").Request} */
+    const request = ({ delayed }) => ["POST", `${path("warren", "queues", vhost, name)}/purge`, { include_delayed: delayed === "on" }];
+    const hasRun = await openJobDialog({
       title: `Purge all ready messages from ${name}?`,
       body: html`<p>Messages that wait for a retry are purged too.${ttl ? ` The queue keeps a history, so you can restore the messages for ${duration(ttl)}, up to the history's size limit.` : ""}</p><label class="check"><input type="checkbox" name="delayed" /> Include scheduled messages</label>`,
       action: "Purge",
       danger: true,
-      run: async ({ delayed }) => {
-        const request = () => send("POST", `${path("warren", "queues", vhost, name)}/purge`, { include_delayed: delayed === "on" });
-        const { result: { purged, delayed_left }, filter } = await trackPurge(queueName, request);
+      verb: "purged",
+      request,
+      run: async (job, values) => {
+        const { result: { purged, delayed_left, next }, filter } = await trackPurge(queueName, () => purgeInBatches(request(values), job));
         if (filter) undo.show(undoPurge([{ queue: queueName, filter }], purged));
-        invalidateLists();
-        notify(`${plural(purged, "message")} purged${delayed_left ? `, ${count(delayed_left)} scheduled left` : ""}`);
+        notify(`${plural(purged, "message")} purged${next ? ", the rest cancelled" : ""}${delayed_left ? `, ${count(delayed_left)} scheduled left` : ""}`, next ? "bad" : "good");
       },
     });
-    if (succeeded) context.reload();
+    if (!hasRun) return;
+    invalidateLists();
+    context.reload();
   };
   const pause = async () => {
     const succeeded = await openDialog({

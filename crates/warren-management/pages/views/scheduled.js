@@ -2,19 +2,19 @@
 // The Scheduled tab of a queue: messages that are not due yet, which an operator can delete or deliver early.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { actOn, browse } from "../core/browse.js";
-import { UNKNOWN, count, dueIn, escapeInvisible, plural, time } from "../core/format.js";
-import { historyTtl } from "../core/history.js";
-import { errorMessage, openDialog } from "../ui/dialog.js";
+import { browse } from "../core/browse.js";
+import { UNKNOWN, bytes, count, dueIn, escapeInvisible, plural, time } from "../core/format.js";
+import { href } from "../core/route.js";
+import { errorMessage } from "../ui/dialog.js";
 import { empty } from "../ui/parts.js";
 import { table } from "../ui/table.js";
-import { body, deliverNow } from "./messages.js";
+import { body, deleteMessage, deliverNow } from "./messages.js";
 
 /** @typedef {import("../core/browse.js").Message} Message */
 
 const PAGE_SIZE = 100;
-/** The number of payload bytes to fetch for the one-line preview. */
-const PREVIEW_BYTES = 200;
+/** The number of payload bytes to show. The Messages tab shows more. */
+const PREVIEW_BYTES = 1_000;
 
 /** @param {string | null | undefined} text */
 const keyCell = (text) => (text ? html`<code class="user-key">${escapeInvisible(text)}</code>` : UNKNOWN);
@@ -76,8 +76,8 @@ export class Scheduled {
           { key: "due", label: "Due", cell: ({ due_at }) => html`<b>${time(due_at)}</b> <small>${dueIn(due_at)}</small>` },
           { key: "key", label: "Message key", cell: (message) => keyCell(message.message_key) },
           { key: "routing", label: "Routing key", wide: true, cell: (message) => keyCell(message.routing_key) },
-          { key: "payload", label: "Payload", cell: (message) => html`<code>${body(message)}</code>` },
-          { key: "tools", label: "", cell: (message) => this.#tools(message, historyTtl(queue) > 0) },
+          { key: "payload", label: "Payload", cell: (message) => html`<pre class="excerpt" tabindex="0">${body(message)}</pre>${message.truncated ? html`<a href=${href(this.#context.route.parts, { tab: "messages", position: String(message.position) })}>Show all ${bytes(message.payload_bytes)}</a>` : nothing}` },
+          { key: "tools", label: "", cell: (message) => this.#tools(message) },
         ],
       })}</div>
       <div class="under">
@@ -87,11 +87,9 @@ export class Scheduled {
     `;
   }
 
-  /** @param {Message} message
-   * @param {boolean} keepsHistory */
-  #tools(message, keepsHistory) {
+  /** @param {Message} message */
+  #tools(message) {
     const { position } = message;
-    const remove = () => openDialog({ title: "Delete this scheduled message?", body: html`<p>The message ${keepsHistory ? "moves to the queue's history" : "is deleted permanently"}, and is not dead-lettered.</p>`, action: "Delete", danger: true, run: () => actOn(message, "DELETE", `${this.#queuePath}/scheduled/${position}`), done: "Message deleted" });
     /** @param {() => Promise<boolean>} action */
     const run = (action) => async () => {
       if (!(await action())) return;
@@ -101,7 +99,7 @@ export class Scheduled {
     };
     return html`<div class="tools">
       <button data-write class="quiet" aria-label="deliver now: message ${position}" @click=${run(() => deliverNow(this.#queuePath, message))}>Deliver now …</button>
-      <button data-write class="quiet" aria-label="delete message ${position}" @click=${run(remove)}>Delete …</button>
+      <button data-write class="quiet" aria-label="delete message ${position}" @click=${run(() => deleteMessage(this.#queuePath, message))}>Delete …</button>
     </div>`;
   }
 }

@@ -2,13 +2,14 @@
 // The banner that offers to undo a purge or a deletion. Unlike a notification, it stays until it is used or dismissed.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
+import { ApiError } from "../core/api.js";
 import { count, plural } from "../core/format.js";
 import { describeLeftOut, replay } from "../core/history.js";
 import { errorMessage, notify } from "../ui/dialog.js";
 import { state } from "../ui/parts.js";
 import { restore } from "./deleted.js";
 
-/** @typedef {{ title: string, text: string, run: (onProgress: (messages: number) => void) => Promise<void> }} Offer `run` throws unless it is complete */
+/** @typedef {{ title: string, text: string, run: (onProgress: (messages: number) => void, signal: AbortSignal) => Promise<void> }} Offer `run` throws unless it is complete */
 /** @typedef {{ queue: import("../core/history.js").QueueName, filter: import("../core/history.js").Filter }} Purge */
 
 /** The offer for the page that opens next. @type {Offer | null} */
@@ -25,13 +26,14 @@ export function undoPurge(purges, purged = 0) {
   return {
     title: "Purged",
     text: `You can restore the messages of ${describe(purges.map(({ queue }) => queue))}.`,
-    run: async (onProgress) => {
+    run: async (onProgress, signal) => {
       let [restored, refused, oversized, superseded, duplicates, lost] = [0, 0, 0, 0, 0, 0];
       for (const { queue, filter } of purges) {
-        const result = await replay(queue, filter, { onProgress: ({ done }) => onProgress(restored + done) });
+        const result = await replay(queue, filter, { signal, onProgress: (done) => onProgress(restored + done) });
         [restored, refused] = [restored + result.done + result.skipped, refused + result.refused];
         [oversized, superseded] = [oversized + (result.oversized ?? 0), superseded + (result.superseded ?? 0)];
         [duplicates, lost] = [duplicates + (result.duplicates ?? 0), lost + (result.missing ?? 0)];
+        if (result.hasMore ?? true) throw new Error(`${plural(restored, "message")} restored, the rest cancelled. Undo again to continue.`);
       }
       const text = `${plural(restored, "message")} restored${describeLeftOut({ refused, oversized, superseded, duplicates })}`;
       if (refused > 0) throw new Error(`${text}. Undo again when it has capacity.`);
@@ -46,7 +48,7 @@ export function undoPurge(purges, purged = 0) {
 /** @param {import("../core/history.js").DeletedQueue[]} queues
  * @returns {Offer | null} */
 export const undoDeletion = (queues) =>
-  queues.length === 0 ? null : { title: "Deleted", text: `You can restore ${describe(queues)}, including bindings and messages.`, run: (onProgress) => restore(queues, onProgress) };
+  queues.length === 0 ? null : { title: "Deleted", text: `You can restore ${describe(queues)}, including bindings and messages.`, run: (onProgress, signal) => restore(queues, { onProgress, signal }) };
 
 /** @param {Offer | null} offer */
 export function offerOnNextPage(offer) {
@@ -58,6 +60,7 @@ export class UndoBanner {
   /** The number of messages restored so far, or null if the undo is not running. @type {number | null} */
   #restored = null;
   #failed = "";
+  #abort = new AbortController();
   /** @type {import("../app.js").Context} */ #context;
   /** @type {() => void} */ #onChange;
 
@@ -82,7 +85,7 @@ export class UndoBanner {
       <p role="status">${this.#restored === null ? offer.text : `Restoring: ${plural(this.#restored, "message")} so far`}</p>
       <div class="tools">
         <button aria-disabled=${this.#restored !== null} @click=${() => this.#restored === null && this.#run(offer)}>Undo</button>
-        <button class="quiet" @click=${() => this.#dismiss()}>Dismiss</button>
+        <button class="quiet" @click=${() => (this.#restored === null ? this.#dismiss() : this.#abort.abort())}>${this.#restored === null ? "Dismiss" : "Cancel"}</button>
       </div>
       <p class="failed" role="alert">${this.#failed}</p>
     </div>`;
@@ -97,11 +100,12 @@ export class UndoBanner {
       this.#context.refresh();
     };
     update(0);
+    this.#abort = new AbortController();
     try {
-      await offer.run(update);
+      await offer.run(update, this.#abort.signal);
       if (offer === this.#offer) this.#dismiss();
     } catch (error) {
-      update(null, errorMessage(error));
+      update(null, error instanceof ApiError && this.#restored ? `${plural(this.#restored, "message")} restored before the error: ${error.message}` : errorMessage(error));
     }
     this.#onChange();
     this.#context.reload();

@@ -9,6 +9,7 @@ mod find;
 mod groups;
 pub(super) mod history;
 mod list;
+mod message_plans;
 mod messages;
 mod parked;
 mod quorum;

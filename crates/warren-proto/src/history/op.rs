@@ -211,6 +211,7 @@ impl Wire<wire::Cause> for Cause {
             connection: self.actor.connection.to_wire(),
             operation: self.actor.operation.to_wire(),
             parked: self.parked.to_wire(),
+            dead_letter_queues: self.dead_letter_queues.as_deref().unwrap_or_default().to_vec(),
         }
     }
 
@@ -220,6 +221,9 @@ impl Wire<wire::Cause> for Cause {
             deliveries: wire.deliveries,
             actor: actor_from_wire(wire.user, wire.consumer, wire.connection, wire.operation)?,
             dead_letter_exchange: wire.dead_letter_exchange.map(Arc::from),
+            dead_letter_queues: Some(wire.dead_letter_queues)
+                .filter(|names| !names.is_empty())
+                .map(Arc::from),
             parked: Wire::from_wire(wire.parked, at.field("parked"))?,
         })
     }

@@ -212,10 +212,12 @@ impl Page {
     }
 
     fn add_cause(&mut self, known: (QueueId, Cause)) -> usize {
-        let Cause { reason, actor, dead_letter_exchange, .. } = &known.1;
+        let Cause { reason, actor, dead_letter_exchange, dead_letter_queues, .. } = &known.1;
         self.reasons = self.reasons.union(Reasons::only(*reason));
         self.cause_bytes += CAUSE_OVERHEAD + actor.user.len() + actor.consumer.len();
         self.cause_bytes += dead_letter_exchange.as_deref().map_or(0, str::len);
+        let names = dead_letter_queues.as_deref().unwrap_or_default();
+        self.cause_bytes += names.iter().map(|name| size_of::<String>() + name.len()).sum::<usize>();
         self.cause_bytes += actor.connection.as_ref().map_or(0, |connection| {
             CONNECTION_OVERHEAD + connection.name.len() + connection.client_name.len() + connection.host.len()
         });

@@ -223,6 +223,8 @@ pub struct HistoryReplayed {
     pub forbidden_user_id: Option<String>,
     /// Entries that were left out because the destination has a copy of the same original.
     pub duplicates: u64,
+    /// Appended messages of which an earlier replay has made a copy that has left the destination.
+    pub repeated: u64,
     /// Selected entries that disappeared during this request, before they were read.
     pub vanished: u64,
     /// The selected entries from the request's `from` on.
@@ -355,6 +357,8 @@ pub struct Appended {
     pub superseded: u64,
     /// Messages that were left out because the queue has a copy of the same original.
     pub duplicates: u64,
+    /// Appended messages of which an earlier replay has made a copy that has left the queue.
+    pub repeated: u64,
 }
 
 wire_oneof! {
@@ -404,14 +408,14 @@ wire_structs! {
     ReplayHistory <=> wire::ReplayHistory { queue, filter via Required, from, to, dry_run, user_id, pin, unparks }
     HistoryReplayed <=> wire::HistoryReplayed {
         replayed, skipped, oversized, superseded, missing, left, is_full, next, forbidden_user_id, duplicates,
-        vanished, before via OmitDefault, after via OmitDefault, next_due as next_due_ms
+        vanished, before via OmitDefault, after via OmitDefault, next_due as next_due_ms, repeated
     }
     SummarizeHistory <=> wire::SummarizeHistory { queue, since as since_ms, interval_ms, intervals, omits_parked }
     HistorySummary <=> wire::HistorySummary {
         messages, bytes, oldest as oldest_ms, newest as newest_ms, last_purge as last_purge_ms, removals, limits
     }
     RemovalCount <=> wire::RemovalCount { time as time_ms, reason, messages }
-    Appended <=> wire::Appended { appended, skipped, oversized, superseded, duplicates }
+    Appended <=> wire::Appended { appended, skipped, oversized, superseded, duplicates, repeated }
 }
 
 fn encode_message(number: u64, message: &Message) -> wire::Message {

@@ -166,6 +166,7 @@ fn publish_to_wire(publish: &SessionPublish) -> wire::Publish {
         backlog: publish.is_backlog.then(wire::Backlog::default),
         has_trusted_id: publish.has_trusted_id,
         is_redrive: publish.is_redrive,
+        is_move: publish.is_move,
     }
 }
 
@@ -195,6 +196,7 @@ fn publish_batch_from_wire(batch: wire::PublishBatch) -> Result<HomeFrame, Decod
             is_mandatory: false,
             has_trusted_id: publish.has_trusted_id,
             is_redrive: publish.is_redrive,
+            is_move: publish.is_move,
         })
     })?;
     Ok(HomeFrame::Publish { first_seq: batch.first_seq, messages })

@@ -119,6 +119,7 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
                     is_backlog: true,
                     has_trusted_id: true,
                     is_redrive: true,
+                    is_move: true,
                     is_mandatory: false,
                 },
                 SessionPublish { queues: vec![queue], ..SessionPublish::default() },

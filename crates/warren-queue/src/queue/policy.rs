@@ -74,6 +74,11 @@ impl Queue {
             || (!is_scheduled && (self.refuses_due(message) || self.is_group_full(message)))
     }
 
+    /// Whether a message that an operator moves here does not fit. A stream's limits are its retention.
+    pub(crate) fn refuses_move(&self, message: &Message, is_scheduled: bool) -> bool {
+        !self.schedule.is_stream() && self.is_full_for(message, is_scheduled)
+    }
+
     /// Whether the message would not fit even into the empty queue.
     pub(crate) fn is_oversized(&self, message: &Message) -> bool {
         self.settings.max_length_bytes.is_some_and(|max| body_size(message) > max)
@@ -83,9 +88,9 @@ impl Queue {
     /// `is_reattaching` is whether healthy nodes may still report consumers. A publish does not wait for a late node,
     /// because it blocks the later frames of its session.
     #[inline]
-    pub(crate) fn awaits_counts(&self, message: &Message, is_reattaching: bool) -> bool {
+    pub(crate) fn awaits_counts(&self, message: &Message, is_reattaching: bool, is_move: bool) -> bool {
         self.awaits_lane(message)
-            || (self.settings.overflow != Overflow::DropHead
+            || ((self.settings.overflow != Overflow::DropHead || (is_move && !self.schedule.is_stream()))
                 && (is_reattaching || self.is_counting())
                 && self.may_be_full(message))
     }

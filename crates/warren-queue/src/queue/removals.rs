@@ -134,8 +134,14 @@ impl Queue {
         );
         let with = |Note { deliveries, actor }| {
             let actor = actor.filter(|_| names_holder).unwrap_or_else(|| cause.actor.clone());
-            let dead_letter_exchange = cause.dead_letter_exchange.clone();
-            Cause { deliveries, actor, dead_letter_exchange, reason: cause.reason, parked: cause.parked }
+            Cause {
+                deliveries,
+                actor,
+                dead_letter_exchange: cause.dead_letter_exchange.clone(),
+                dead_letter_queues: cause.dead_letter_queues.clone(),
+                reason: cause.reason,
+                parked: cause.parked,
+            }
         };
         let removals = self.redeliveries.removals_mut();
         if !removals.settled.is_empty() {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use warren_proto::history::{CopyRun, ReplayReceipt};
-use warren_proto::operate::history::{CountDuplicates, SelectionId};
+use warren_proto::operate::history::{Appended, CountDuplicates, SelectionId};
 use warren_proto::shard::Enqueue;
 use warren_types::history::MessageOrigin;
 use warren_types::{Position, QueueId, UnixMillis};
@@ -74,17 +74,32 @@ impl Copies {
             .then_some(Duplicate::StillQueued)
     }
 
-    /// Counts the duplicates in a batch of a dry run.
-    pub(super) fn count(&mut self, now: UnixMillis, batch: &CountDuplicates, is_queued: IsQueued<'_>) -> u64 {
+    /// Returns whether another replay has made a copy of this original.
+    pub(super) fn is_repeat(&self, origin: MessageOrigin, selection: SelectionId) -> bool {
+        !selection.is_operation && self.find(origin).is_some_and(|run| run.selection != selection.id)
+    }
+
+    /// Counts the duplicates and the repeats in a batch of a dry run.
+    pub(super) fn count(
+        &mut self,
+        now: UnixMillis,
+        batch: &CountDuplicates,
+        is_queued: IsQueued<'_>,
+    ) -> Appended {
         let CountDuplicates { queue, selection, run, ref origins } = *batch;
         let (_, mut seen) = self.counted.remove(&(selection.id, run)).unwrap_or_default();
-        let is_duplicate = |origin: &&MessageOrigin| {
-            self.duplicate(queue, **origin, selection, is_queued).is_some()
+        let mut counts = Appended::default();
+        for &origin in origins {
+            if self.duplicate(queue, origin, selection, is_queued).is_some()
                 || (!selection.is_operation && !seen.entry(origin.queue).or_default().insert(origin.position))
-        };
-        let duplicates = origins.iter().filter(is_duplicate).count() as u64;
+            {
+                counts.duplicates += 1;
+            } else if self.is_repeat(origin, selection) {
+                counts.repeated += 1;
+            }
+        }
         self.counted.insert((selection.id, run), (UnixMillis(now.0.saturating_add(PIN_LEASE_MS)), seen));
-        duplicates
+        counts
     }
 
     pub(super) fn on_accepted(&mut self, origin: MessageOrigin, selection: SelectionId) {

@@ -178,9 +178,10 @@ impl HostLeader {
         &mut self,
         id: QueueId,
         position: Position,
-        failure: Option<DeadLetterFailure>,
+        destinations: Result<Option<std::sync::Arc<[String]>>, DeadLetterFailure>,
         outputs: &mut Vec<Output>,
     ) {
+        let failure = destinations.as_ref().err().copied();
         if position == Position(0) {
             self.admission.refused_in_flight = self.admission.refused_in_flight.saturating_sub(1);
             return;
@@ -190,6 +191,7 @@ impl HostLeader {
         };
         let failure = failure.filter(|_| queue.settings.parks);
         if let Some(cause) = queue.inventory.dead_letters_mut().complete(position, failure) {
+            let cause = Cause { dead_letter_queues: destinations.ok().flatten(), ..cause };
             outputs.extend(cause.parked.map(|cause| Output::Parked { queue: id, cause, messages: 1 }));
             self.metrics.count_dead_letter_stored(&queue.settings);
             // A new leader relies on the stored death being removed in the same record as its message.
@@ -214,10 +216,18 @@ impl HostLeader {
         outputs: &mut Vec<Output>,
     ) -> Option<PublishExtras> {
         let SessionPublish {
-            queues, message, delay_ms, round, is_backlog, has_trusted_id, is_redrive, ..
+            queues,
+            message,
+            delay_ms,
+            round,
+            is_backlog,
+            has_trusted_id,
+            is_redrive,
+            is_move,
+            ..
         } = publish;
         let publish_id = if *has_trusted_id { PublishId::of(message) } else { None };
-        let is_backlog = *is_backlog;
+        let (is_backlog, is_move) = (*is_backlog, *is_move);
         if publish_id.is_some() && queues.iter().any(|id| self.is_loading_publish_ids(*id)) {
             return None;
         }
@@ -244,7 +254,7 @@ impl HostLeader {
         if queues.len() > 1 {
             let mut unknown = |id: &QueueId| {
                 let Some(queue) = self.queue(now, *id, directory) else { return false };
-                if !is_backlog && queue.awaits_counts(message, is_reattaching) {
+                if !is_backlog && queue.awaits_counts(message, is_reattaching, is_move) {
                     self.admission.request_retry();
                     return true;
                 }
@@ -257,6 +267,18 @@ impl HostLeader {
         // A publish to several queues has been checked above, and cannot wait once it is in one of them.
         let may_wait = queues.len() == 1 && !is_backlog;
         let (mut refused, mut known, mut removed, mut keys) = (false, true, false, Vec::new());
+        // The original of a refused move stays in its queue, so a copy in another queue would be a duplicate.
+        if is_move && queues.len() > 1 {
+            let is_full = |id: &QueueId| {
+                let is_scheduled =
+                    *delay_ms > 0 || (scheduled_for.is_some() && directory.allows_scheduling(*id));
+                self.queues.get(id).is_some_and(|queue| queue.refuses_move(message, is_scheduled))
+            };
+            if queues.iter().any(is_full) {
+                refused = true;
+                queues.clear();
+            }
+        }
         queues.retain_mut(|id| {
             if publish_id.is_some_and(|publish_id| self.is_duplicate_publish(now, *id, publish_id)) {
                 return false;
@@ -305,11 +327,15 @@ impl HostLeader {
                     return true;
                 }
             };
-            if may_wait && queue.awaits_counts(message, is_reattaching) {
+            if may_wait && queue.awaits_counts(message, is_reattaching, is_move) {
                 // Almost any input can complete the counts.
                 self.admission.request_retry();
                 known = false;
                 return true;
+            }
+            if is_move && queue.refuses_move(message, due.is_some()) {
+                refused = true;
+                return false;
             }
             // Migrated messages are never rejected, because the queue would then wait for its backlog
             // forever.
@@ -342,7 +368,11 @@ impl HostLeader {
                 None if *is_redrive => queue.lane_for_redrive(message),
                 None => queue.lane_for(message),
             };
-            let has_state_to_store = queue.admit(lane, message, now);
+            let has_state_to_store = if is_move {
+                queue.admit_replayed(lane, message, now)
+            } else {
+                queue.admit(lane, message, now)
+            };
             let has_message_keys = queue.settings.has_message_keys;
             if queue.lanes.order().is_unstored() {
                 self.store_order(*id);

@@ -145,7 +145,7 @@ impl HostLeader {
         Ok(received.into_iter().flat_map(PositionSet::ranges).collect())
     }
 
-    /// Counts the messages of a dry run that need no copy.
+    /// Counts the messages of a dry run that need no copy, and those that would be delivered again.
     ///
     /// # Errors
     /// Returns [`ControlError::Loading`] while the receipts are being read.
@@ -154,7 +154,7 @@ impl HostLeader {
         now: UnixMillis,
         batch: &CountDuplicates,
         is_queued: IsQueued<'_>,
-    ) -> Result<u64, ControlError> {
+    ) -> Result<Appended, ControlError> {
         let receipts = self.admission.receipts_mut();
         receipts.of(batch.queue)?;
         Ok(receipts.0.entry(batch.queue).or_default().copies.count(now, batch, is_queued))
@@ -257,6 +257,7 @@ impl HostLeader {
             hash.into_iter().for_each(|hash| newest.add(id, hash, position, arrived_at));
             let enqueued = EnqueuedMessage { seq: 0, queues: vec![lane.of(id)], message };
             let run = selection.map(|selection| {
+                result.repeated += u64::from(copies.is_repeat(origin, selection));
                 copies.on_accepted(origin, selection);
                 CopyRun { origin, position: Position(0), count: 1 }
             });

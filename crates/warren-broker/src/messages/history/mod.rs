@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use warren_proto::operate::history::{Appended, HistoryReply, HistoryRequest, SummarizeHistory};
+use warren_proto::operate::history::{HistoryReply, HistoryRequest, SummarizeHistory};
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_queue::ControlError;
 use warren_types::history::{HistoryLimits, Pressure};
@@ -146,8 +146,9 @@ async fn receive(sessions: &Sessions, request: &HistoryRequest) -> Option<Histor
     }
     if let HistoryRequest::CountDuplicates(batch) = request {
         let command = |answer| HistoryCommand::CountDuplicates { batch: batch.clone(), answer };
-        let reply = |duplicates| HistoryReply::Appended(Appended { duplicates, ..Appended::default() });
-        return Some(commit(sessions, batch.queue, command).await?.map_or_else(failure, reply));
+        return Some(
+            commit(sessions, batch.queue, command).await?.map_or_else(failure, HistoryReply::Appended),
+        );
     }
     let &HistoryRequest::Receipts { queue, source } = request else { return None };
     let command = |answer| HistoryCommand::Receipts { queue, source, answer };

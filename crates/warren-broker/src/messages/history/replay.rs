@@ -165,15 +165,17 @@ impl Replay<'_> {
         Ok(progress)
     }
 
-    /// Counts the messages of a dry run's batch that need no copy.
-    async fn count_duplicates(&self, messages: &[ReplayedMessage]) -> Result<u64, Stop> {
-        let Some(selection) = self.request.selection().filter(|_| !messages.is_empty()) else { return Ok(0) };
+    /// Counts the messages of a dry run's batch that need no copy, and those that would be delivered again.
+    async fn count_duplicates(&self, messages: &[ReplayedMessage]) -> Result<Appended, Stop> {
+        let Some(selection) = self.request.selection().filter(|_| !messages.is_empty()) else {
+            return Ok(Appended::default());
+        };
         let origins = messages.iter().map(|entry| entry.origin_in(self.request.queue)).collect();
         // The time differs for each run.
         let run = self.source.history.unexpired_from.0;
         let batch = CountDuplicates { queue: self.request.to, selection, run, origins };
         match self.ask(HistoryRequest::CountDuplicates(batch)).await? {
-            HistoryReply::Appended(Appended { duplicates, .. }) => Ok(duplicates),
+            HistoryReply::Appended(counts) => Ok(counts),
             _ => Err(unexpected()),
         }
     }
@@ -186,7 +188,8 @@ impl Replay<'_> {
         deadline: Instant,
     ) -> Result<Vec<ReplayedMessage>, Stop> {
         if self.request.dry_run {
-            let duplicates = self.count_duplicates(&messages).await?;
+            let Appended { duplicates, repeated, .. } = self.count_duplicates(&messages).await?;
+            progress.repeated += repeated;
             progress.replayed += (messages.len() as u64).saturating_sub(duplicates);
             progress.duplicates += duplicates;
             return Ok(Vec::new());
@@ -201,14 +204,21 @@ impl Replay<'_> {
                 messages: messages.iter().take(offer).cloned().collect(),
                 selection: self.request.selection(),
             };
-            let HistoryReply::Appended(Appended { appended, skipped, oversized, superseded, duplicates }) =
-                self.ask(HistoryRequest::Append(batch)).await?
+            let HistoryReply::Appended(Appended {
+                appended,
+                skipped,
+                oversized,
+                superseded,
+                duplicates,
+                repeated,
+            }) = self.ask(HistoryRequest::Append(batch)).await?
             else {
                 return Err(unexpected());
             };
             (progress.replayed, progress.skipped) =
                 (progress.replayed + appended, progress.skipped + skipped);
             progress.oversized += oversized;
+            progress.repeated += repeated;
             progress.superseded += superseded;
             progress.duplicates += duplicates;
             let taken = usize::try_from(appended + skipped + oversized + superseded + duplicates)

@@ -131,6 +131,8 @@ pub struct ReplayProgress {
     pub lost: u64,
     /// Entries that were left out because the destination has a copy of the same original message.
     pub duplicates: u64,
+    /// Replayed messages that are delivered again, because an earlier replay has made a copy that has left the destination.
+    pub repeated: u64,
     /// The number of purges and deletions whose entries the replay covers. Only the first request counts them.
     pub operations: u64,
     /// Set by the first request if the filter's times reach back beyond this one, before which the history has gaps.

@@ -1,6 +1,6 @@
 //! Browses, deletes and moves a queue's messages, and explains routing.
 
-pub use warren_api::calls::{Move, MoveTo, Moved, Removal};
+pub use warren_api::calls::{CountMessages, Counted, Move, MoveTo, Moved, Removal, Selection};
 pub use warren_proto::operate::{Browse, Browsed, BrowsedMessage, MessageState};
 
 use super::BindingInfo;

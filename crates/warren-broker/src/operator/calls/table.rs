@@ -10,7 +10,7 @@ use warren_types::groups::GroupList;
 
 use super::{Call, serve, split_request};
 use crate::context::Broker;
-use crate::messages::{browse, control, transfer};
+use crate::messages::{browse, control, selected, transfer};
 use crate::operator::{cluster, compaction, node_requests, passwords};
 
 /// Operators need the shard list most when a node is stalled, and tools list virtual hosts before most operations.
@@ -62,6 +62,8 @@ calls! {
     // On a queue's leader.
     RemoveMessage -> Removal => |broker, request| browse::remove(&broker.sessions, request).await;
     Move -> Moved => |broker, request| transfer::move_messages(&broker.sessions, &broker.quotas, request).await;
+    CountMessages -> Counted => |broker, request| selected::count(&broker.sessions, request).await;
+    PurgeSelection -> SelectionPurged => |broker, request| selected::purge(&broker.sessions, request).await;
     Release -> Released => |broker, request| browse::release(&broker.sessions, request).await;
     ControlQueue -> Result<Controlled, Refusal> => |broker, request| control::execute(&broker.sessions, request).await;
     ListGroups -> Result<GroupList, Refusal> => |broker, request| control::list_groups(&broker.sessions, request).await;

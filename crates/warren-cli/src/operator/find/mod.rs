@@ -10,7 +10,7 @@ use serde_json::json;
 use warren_api::{FindRequest, FindResult};
 
 use super::api::{Api, Failure, encode};
-use super::history::batches::Progress;
+use super::batches::Progress;
 use super::manage::VhostOption;
 use super::{Connection, Output, pluralize, print_json, print_stdout};
 use crate::escape::escaped;

@@ -57,7 +57,7 @@ fn location(found: &QueuedMatch) -> Vec<Option<String>> {
         exchange.map(|(exchange, reason)| {
             format!(
                 "{reason}, being dead-lettered to {}",
-                route(exchange, found.dead_letter_queues.as_deref())
+                route(exchange, "routes", found.dead_letter_queues.as_deref())
             )
         }),
     ]
@@ -94,7 +94,7 @@ fn removal(found: &RemovedMatch) -> Vec<Option<String>> {
         ..
     } = &found.entry;
     let actor = names([("user", user), ("consumer", consumer)]).map(|actor| format!(" by {actor}"));
-    let destination = |exchange| route(exchange, found.dead_letter_queues.as_deref());
+    let destination = |exchange| route(exchange, "routed", found.dead_letter_queues.as_deref());
     vec![
         Some(format!("removed at {}{}", format_time(*removed_at), actor.unwrap_or_default())),
         names([("client", client_name), ("connection", connection), ("host", host)]),
@@ -118,7 +118,7 @@ fn names<const N: usize>(labelled: [(&str, &Option<String>); N]) -> Option<Strin
     Some(Vec::from_iter(known).join(", ")).filter(|text| !text.is_empty())
 }
 
-fn route(exchange: &str, queues: Option<&[String]>) -> String {
+fn route(exchange: &str, verb: &str, queues: Option<&[String]>) -> String {
     let exchange = if exchange.is_empty() {
         "the default exchange".to_owned()
     } else {
@@ -126,7 +126,7 @@ fn route(exchange: &str, queues: Option<&[String]>) -> String {
     };
     match queues {
         None => exchange,
-        Some([]) => format!("{exchange}, which routes it to no queue"),
-        Some(queues) => format!("{exchange}, which routes it to '{}'", queues.join("', '")),
+        Some([]) => format!("{exchange}, which {verb} it to no queue"),
+        Some(queues) => format!("{exchange}, which {verb} it to '{}'", queues.join("', '")),
     }
 }

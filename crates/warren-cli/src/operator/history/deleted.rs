@@ -5,11 +5,12 @@ use serde_json::json;
 use warren_api::{DeletedQueue, HistoryReplayRequest, HistoryReplayResult, UndeleteRequest, UndeleteResult};
 use warren_types::dates::format_time;
 
-use super::batches::Progress;
 use super::counts::Counts;
 use super::{print_result, undo};
 use crate::escape::escaped;
-use crate::operator::api::{Api, Failure, encode};
+use crate::operator::api::{Api, Failure, WriteMethod, encode};
+use crate::operator::batches::{Progress, interruptible, retry};
+use crate::operator::plan::{self, Consent};
 use crate::operator::queue_target::QueueTarget;
 use crate::operator::table::{Table, or_dash};
 use crate::operator::{Connection, pluralize};
@@ -65,12 +66,21 @@ fn table(queues: &[DeletedQueue]) -> Table {
 
 /// Runs `warren queues undelete`.
 pub(crate) fn undelete(arguments: &UndeleteArguments) -> Result<(), Failure> {
+    interruptible(|| undelete_batches(arguments))
+}
+
+fn undelete_batches(arguments: &UndeleteArguments) -> Result<(), Failure> {
     let UndeleteArguments { id, target } = arguments;
     let (api, path) = (target.connection.api()?, target.extension_path("undelete"));
     let (mut request, mut total) = (UndeleteRequest { queue_id: *id, from: None }, UndeleteResult::default());
     let mut progress = Progress::new();
+    let plan =
+        retry(&api, || plan::approve(&api, WriteMethod::Post, &path, &json!(request), Consent::Requested))?;
+    // The first request declares the queue even if it then fails, so the plan would refuse a retry.
+    let mut planned = Some(plan::with_token(&path, &plan));
     loop {
-        let batch: UndeleteResult = progress.send(&api, || api.post(&path, &request))?;
+        let batch: UndeleteResult =
+            progress.send(&api, || api.post(planned.take().as_deref().unwrap_or(&path), &request))?;
         request = UndeleteRequest { queue_id: Some(batch.queue_id), from: batch.next.clone() };
         total = add(&total, batch);
         if total.next.is_none() {

@@ -1,6 +1,5 @@
 //! `warren history`: lists, replays and erases the messages that have left a queue.
 
-pub(super) mod batches;
 mod counts;
 mod deleted;
 mod filter;
@@ -14,18 +13,19 @@ use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Value, json};
 use warren_api::{
     HistoryEntry, HistoryEraseResult, HistoryPage, HistoryReplayRequest, HistoryReplayResult, HistorySummary,
-    ReplayDestination,
+    Preview, ReplayDestination,
 };
 use warren_types::dates::DateFormat;
 
-use self::batches::{Progress, is_transient, retry};
 use self::counts::Counts;
 pub(super) use self::deleted::{DeletedArguments, UndeleteArguments, list_deleted, undelete};
 use self::filter::Filter;
 pub(super) use self::filter::check_time;
 pub(crate) use self::parked::{Parked, parked};
 use super::api::{Api, Failure, WriteMethod, decode};
+use super::batches::{Progress, interruptible, is_transient, retry};
 use super::messages::payload_preview;
+use super::plan::{self, Consent};
 use super::queue_target::QueueTarget;
 use super::table::{Table, or_dash};
 use super::{Connection, Output, print_json, print_stdout};
@@ -188,6 +188,15 @@ fn format_exact_time(unix_ms: u64) -> String {
 }
 
 fn replay(queue: &QueueTarget, filter: &Filter, to: Option<&str>, dry_run: bool) -> Result<(), Failure> {
+    interruptible(|| replay_batches(queue, filter, to, dry_run))
+}
+
+fn replay_batches(
+    queue: &QueueTarget,
+    filter: &Filter,
+    to: Option<&str>,
+    dry_run: bool,
+) -> Result<(), Failure> {
     let (api, path) = (queue.connection.api()?, queue.extension_path("history/replay"));
     let Status { now_ms, newest_ms, absence } = retry(&api, || Status::fetch(&api, queue, filter))?;
     if let Some(text) = absence {
@@ -199,6 +208,9 @@ fn replay(queue: &QueueTarget, filter: &Filter, to: Option<&str>, dry_run: bool)
         dry_run: dry_run.then_some(true),
         ..selection.replay_request()
     };
+    let plan =
+        retry(&api, || plan::approve(&api, WriteMethod::Post, &path, &json!(request), Consent::Requested))?;
+    let path = plan::with_token(&path, &plan);
     // Without the times, a second command would also replay the copies that consumers have removed meanwhile.
     let again = format!("run the command again with {}", selection.time_options());
     let explain_resumption = Once::new();
@@ -241,14 +253,8 @@ fn replay(queue: &QueueTarget, filter: &Filter, to: Option<&str>, dry_run: bool)
     }
 }
 
-/// Warns if a selection is likely to cover more or less than the operator expects.
+/// Warns if a selection is likely to cover more than the operator expects.
 fn warn_of_scope(batch: &HistoryReplayResult) {
-    if let Some(time) = batch.complete_since {
-        eprintln!(
-            "warning: the time range reaches back beyond the history, which begins at {}",
-            format_exact_time(time)
-        );
-    }
     if batch.operations > 1 {
         eprintln!(
             "warning: the selection covers {} purges or deletions; to select one, use --operation with an ID from `warren history list`",
@@ -258,14 +264,23 @@ fn warn_of_scope(batch: &HistoryReplayResult) {
 }
 
 fn erase(queue: &QueueTarget, filter: &Filter, dry_run: bool) -> Result<(), Failure> {
+    interruptible(|| erase_batches(queue, filter, dry_run))
+}
+
+fn erase_batches(queue: &QueueTarget, filter: &Filter, dry_run: bool) -> Result<(), Failure> {
     let api = queue.connection.api()?;
     let status = retry(&api, || Status::fetch(&api, queue, filter))?;
     status.note_absence();
     let query = filter.at(status.now_ms).up_to(status.newest_ms).query();
     let verb = if dry_run { "would be erased" } else { "erased" };
     let (mut erased, mut searched, mut from, mut progress) = (0, 0, 0, Progress::new());
+    let path_from =
+        |from: u64| queue.extension_path(&format!("history?from={from}&dry_run={dry_run}{query}"));
+    let approve =
+        || plan::approve(&api, WriteMethod::Delete, &path_from(0), &Value::Null, Consent::Requested);
+    let plan = if dry_run { Preview::default() } else { retry(&api, approve)? };
     loop {
-        let path = queue.extension_path(&format!("history?from={from}&dry_run={dry_run}{query}"));
+        let path = plan::with_token(&path_from(from), &plan);
         let batch: HistoryEraseResult =
             decode(progress.send(&api, || api.request(WriteMethod::Delete, &path, &Value::Null))?)?;
         (erased, searched) = (erased + batch.erased, searched + batch.searched);

@@ -12,6 +12,7 @@ use warren_broker::admin::{
 use warren_types::groups::ScheduledAction;
 use warren_types::{QueueId, UnixMillis};
 
+use super::message_plans::Extent;
 use crate::api::ApiRequest;
 use crate::api::bindings::describe_route;
 use crate::error::ApiError;
@@ -22,6 +23,8 @@ use crate::response::reply::{Deferred, Reply, to_value};
 /// The default and the maximum number of messages per response.
 const COUNT_DEFAULT: u64 = 50;
 const COUNT_MAX: u64 = 10_000;
+/// The number of messages that one request of a plan moves. A cancellation takes effect between requests.
+const PLAN_STEP: u64 = 2_000;
 
 /// Limits the number of concurrent requests that hold message bodies in memory while waiting for
 /// serialization.
@@ -51,11 +54,18 @@ impl ApiRequest<'_> {
         action: ScheduledAction,
     ) -> Result<Reply, ApiError> {
         let number = number.parse().map_err(|_| ApiError::ObjectNotFound)?;
-        self.admin.act_on_scheduled(vhost, queue, self.queue_id()?, number, action).await?;
-        Ok(Reply::NoContent)
+        let change = async {
+            self.admin.act_on_scheduled(vhost, queue, self.queue_id()?, number, action).await?;
+            Ok(Reply::NoContent)
+        };
+        if matches!(action, ScheduledAction::DeliverNow) {
+            return change.await;
+        }
+        self.planned_if_asked(|| self.plan_deletion(vhost, queue, number, MessageState::Delayed), change)
+            .await
     }
 
-    fn browse_options(&self) -> Result<Browse, ApiError> {
+    pub(super) fn browse_options(&self) -> Result<Browse, ApiError> {
         Ok(Browse {
             queue: QueueId(0),
             from: self.query_number("from")?.unwrap_or_default(),
@@ -90,6 +100,11 @@ impl ApiRequest<'_> {
     ) -> Result<Reply, ApiError> {
         self.require_declared_queue(vhost, queue)?;
         let number = number.parse().map_err(|_| ApiError::ObjectNotFound)?;
+        let plan = || self.plan_deletion(vhost, queue, number, MessageState::Ready);
+        self.planned_if_asked(plan, self.delete_message(vhost, queue, number)).await
+    }
+
+    async fn delete_message(&self, vhost: &str, queue: &str, number: u64) -> Result<Reply, ApiError> {
         let removal = self.admin.remove_message(vhost, queue, self.queue_id()?, number).await;
         if matches!(removal, Ok(Removal::Done) | Err(_)) {
             self.audit_count(removal.as_ref().map(|_| 1), "messages deleted");
@@ -105,6 +120,16 @@ impl ApiRequest<'_> {
 
     pub(crate) async fn move_messages(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
         self.require_declared_queue(vhost, queue)?;
+        let Some(request) = self.move_request()? else {
+            let nothing = async { Ok(Reply::document(&MoveResult::default())) };
+            return self.planned_if_asked(|| self.plan_for_queue(vhost, queue), nothing).await;
+        };
+        let plan = |is_shown| self.plan_move(vhost, queue, &request, is_shown);
+        self.planned_in_batches(plan, self.move_batch(vhost, queue, request.clone())).await
+    }
+
+    /// Returns `None` if the request has an empty list of positions, which selects nothing.
+    fn move_request(&self) -> Result<Option<Move>, ApiError> {
         let number = |value: &Value| {
             let number = integer(value).and_then(|number| u64::try_from(number).ok());
             number.ok_or_else(|| ApiError::term("not_integer", &value.to_string()))
@@ -113,9 +138,7 @@ impl ApiRequest<'_> {
             |key: &str| self.body.get(key).filter(|value| !value.is_null()).map(number).transpose();
         let numbers = match self.body.get("positions") {
             None | Some(Value::Null) => Vec::new(),
-            Some(Value::Array(list)) if list.is_empty() => {
-                return Ok(Reply::document(&MoveResult::default()));
-            }
+            Some(Value::Array(list)) if list.is_empty() => return Ok(None),
             Some(Value::Array(list)) => list.iter().map(number).collect::<Result<_, _>>()?,
             Some(other) => return Err(ApiError::term("not_list", &other.to_string())),
         };
@@ -137,7 +160,7 @@ impl ApiRequest<'_> {
                 ));
             }
         };
-        let request = Move {
+        Ok(Some(Move {
             numbers,
             from: optional("from")?.unwrap_or_default(),
             until: optional("until")?.map(UnixMillis),
@@ -145,15 +168,39 @@ impl ApiRequest<'_> {
             ignore_case: self.body.boolean("ignore_case", false)?,
             copy: self.body.boolean("copy", false)?,
             include_delayed: self.body.boolean("include_delayed", false)?,
+            origin: self.body.text("original_queue")?.map(str::to_owned),
             to,
             ..Move::default()
-        };
+        }))
+    }
+
+    async fn move_batch(&self, vhost: &str, queue: &str, mut request: Move) -> Result<Reply, ApiError> {
+        if let Some(Extent { from, until, ends, .. }) = self.planned_extent()? {
+            request = Move {
+                from: request.from.max(from),
+                until: Some(until),
+                ends,
+                step: Some(PLAN_STEP),
+                ..request
+            };
+        }
         let (user, action) = (self.broker_user(), audit_action(&request));
         let moved = self.admin.move_messages(user.as_ref(), vhost, queue, self.queue_id()?, request).await;
         self.audit_count(moved.as_ref().map(|done| done.moved), &action);
         let moved = moved.map_err(|error| ApiError::from_put_error(error, "queue_not_found"))?;
-        let Moved { moved, held, refused, left, delayed_left, next, until, .. } = moved;
-        Ok(Reply::document(&MoveResult { moved, held, refused, left, delayed_left, next, until: until.0 }))
+        let Moved { moved, held, refused, full, unconfirmed, left, delayed_left, next, until, .. } = moved;
+        let until = until.0;
+        Ok(Reply::document(&MoveResult {
+            moved,
+            held,
+            refused,
+            full,
+            unconfirmed,
+            left,
+            delayed_left,
+            next,
+            until,
+        }))
     }
 
     pub(crate) fn route(&self) -> Result<Reply, ApiError> {
@@ -177,8 +224,10 @@ impl ApiRequest<'_> {
         (!self.caller.is_operator).then(|| self.caller.principal())
     }
 
+    /// Returns the ID of the queue that the client has listed or previewed.
     fn queue_id(&self) -> Result<Option<QueueId>, ApiError> {
-        Ok(self.query_number("queue_id")?.map(QueueId))
+        let planned = self.planned_extent()?.map(|extent| extent.queue);
+        Ok(self.query_number("queue_id")?.map(QueueId).or(planned))
     }
 
     fn require_declared_queue(&self, vhost: &str, queue: &str) -> Result<(), ApiError> {

@@ -63,19 +63,44 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn purge_group(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
-        self.body.deny_unknown_keys(&["key", "key_base64"])?;
-        let (key, mut purge) = (self.group_key()?, Purge::default());
-        let result = self.admin.purge_group(vhost, queue, key.clone(), &mut purge).await;
+        self.body.deny_unknown_keys(&["key", "key_base64", "from"])?;
+        let key = self.group_key()?;
+        let plan = |is_shown| self.plan_purge(vhost, queue, Some(&key), is_shown);
+        self.planned_in_batches(plan, self.purge_group_batch(vhost, queue, &key)).await
+    }
+
+    async fn purge_group_batch(&self, vhost: &str, queue: &str, key: &Bytes) -> Result<Reply, ApiError> {
+        let (purge, next, result) = match self.purge_planned(vhost, queue, Some(key)).await? {
+            Some((purge, next)) => (purge, next, Ok(())),
+            None => {
+                let mut purge = Purge::default();
+                let result = self.admin.purge_group(vhost, queue, key.clone(), &mut purge).await;
+                (purge, None, result)
+            }
+        };
         let (purged, operation) = describe_purge(purge);
         if result.is_ok() || purged > 0 {
-            self.details.add(format!("{}: {purged} messages purged", audit_name(&key)));
+            self.details.add(format!("{}: {purged} messages purged", audit_name(key)));
         }
         result.map_err(command_error)?;
-        Ok(Reply::document(&GroupPurgeResult { purged, operation }))
+        Ok(Reply::document(&GroupPurgeResult { purged, operation, next }))
     }
 
     pub(crate) async fn purge_messages(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
-        self.body.deny_unknown_keys(&["include_delayed"])?;
+        self.body.deny_unknown_keys(&["include_delayed", "from"])?;
+        let change = async {
+            let (purge, next) = match self.purge_planned(vhost, queue, None).await? {
+                Some(done) => done,
+                None => (self.purge_all(vhost, queue).await?, None),
+            };
+            let (purged, operation) = describe_purge(purge);
+            let delayed_left = self.admin.queue(vhost, queue).await.and_then(|queue| queue.delayed);
+            Ok(Reply::document(&PurgeResult { purged, operation, delayed_left, next }))
+        };
+        self.planned_in_batches(|is_shown| self.plan_purge(vhost, queue, None, is_shown), change).await
+    }
+
+    async fn purge_all(&self, vhost: &str, queue: &str) -> Result<Purge, ApiError> {
         let mut purge = Purge::default();
         // Scheduled messages go first, so that none escapes by becoming due in between.
         if self.body.boolean("include_delayed", false)? {
@@ -83,9 +108,7 @@ impl ApiRequest<'_> {
             self.details.add(format!("{} scheduled messages purged", purge.messages));
         }
         self.admin.purge_queue(vhost, queue, &mut purge).await.map_err(command_error)?;
-        let (purged, operation) = describe_purge(purge);
-        let delayed_left = self.admin.queue(vhost, queue).await.and_then(|queue| queue.delayed);
-        Ok(Reply::document(&PurgeResult { purged, operation, delayed_left }))
+        Ok(purge)
     }
 
     pub(crate) async fn limit_group(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
@@ -205,11 +228,11 @@ fn describe_overrides(overrides: GroupOverrides) -> warren_api::GroupOverrides {
 }
 
 /// Names a group in the audit log. Quotes, control characters and non-ASCII bytes are escaped.
-fn audit_name(key: &[u8]) -> String {
+pub(super) fn audit_name(key: &[u8]) -> String {
     format!("group '{}'", key.escape_ascii())
 }
 
-fn command_error(error: AdminError) -> ApiError {
+pub(super) fn command_error(error: AdminError) -> ApiError {
     ApiError::from_put_error(error, "queue_not_found")
 }
 

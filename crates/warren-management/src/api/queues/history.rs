@@ -4,6 +4,7 @@
 //! permissions that depend on the destination, or on the deleted queue's arguments and bindings.
 
 pub(in crate::api) mod parameters;
+mod plans;
 
 use std::collections::HashMap;
 
@@ -13,7 +14,8 @@ use warren_api::{
 };
 use warren_broker::admin::{
     AdminError, BindingInfo, DeletedQueue, HistoryEntry, HistoryErased, HistoryFilter, HistoryQuery,
-    Intervals, RemovalCount, ReplayProgress, ReplayRequest, Restorable, Undeleted, is_internal_queue,
+    Intervals, RemovalCount, ReplayCursor, ReplayProgress, ReplayRequest, Restorable, Undeleted,
+    is_internal_queue,
 };
 use warren_broker::auth::Permission;
 use warren_types::history::Reasons;
@@ -75,8 +77,14 @@ impl ApiRequest<'_> {
         let parameters = Parameters::new(self.query, self.body);
         parameters.deny_unknown(&[&FILTERS[..], &["from", "dry_run"]].concat())?;
         parameters.deny_likely_mistakes()?;
-        let (mut filter, dry_run) = (parameters.filter()?, parameters.is_dry_run()?);
-        let from = parameters.number("from")?.unwrap_or_default();
+        let plan = |is_shown| self.plan_erasure(vhost, queue, is_shown);
+        self.planned_in_batches(plan, self.erase_batch(vhost, queue)).await
+    }
+
+    async fn erase_batch(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
+        let parameters = Parameters::new(self.query, self.body);
+        let ((mut filter, start), dry_run) = (self.planned_filter()?, parameters.is_dry_run()?);
+        let from = parameters.number("from")?.unwrap_or_default().max(start);
         let until = self.limit_to_existing(vhost, queue, &mut filter, parameters.now).await?.0;
         let selection = audit_filter(&filter);
         let user = self.broker_user();
@@ -91,8 +99,14 @@ impl ApiRequest<'_> {
     pub(crate) async fn replay_history(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
         let parameters = Parameters::new(self.query, self.body);
         parameters.deny_unknown(&[&FILTERS[..], &["to", "from", "dry_run"]].concat())?;
+        let plan = |is_shown| self.plan_replay(vhost, queue, is_shown);
+        self.planned_in_batches(plan, self.replay_batch(vhost, queue)).await
+    }
+
+    async fn replay_batch(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
+        let parameters = Parameters::new(self.query, self.body);
         let (mut filter, to, dry_run) =
-            (parameters.filter()?, parameters.destination()?, parameters.is_dry_run()?);
+            (self.planned_filter()?.0, parameters.destination()?, parameters.is_dry_run()?);
         let (from, not_found) =
             (parameters.cursor()?, |error| ApiError::from_put_error(error, "queue_not_found"));
         self.limit_to_existing(vhost, queue, &mut filter, parameters.now).await.map_err(not_found)?;
@@ -111,6 +125,23 @@ impl ApiRequest<'_> {
         let parameters = Parameters::new(self.query, self.body);
         parameters.deny_unknown(&["queue_id", "from"])?;
         let (id, from) = (parameters.number("queue_id")?.map(QueueId), parameters.cursor()?);
+        let id =
+            self.planned_positions()?.and_then(|positions| positions.first().copied()).map(QueueId).or(id);
+        // The first request declares the queue, which ends its plan. The cursor then identifies both queues.
+        if from.is_some() && !self.is_preview() {
+            return self.undelete_batch(vhost, queue, id, from).await;
+        }
+        let plan = |is_shown| self.plan_undelete(vhost, queue, is_shown);
+        self.planned_in_batches(plan, self.undelete_batch(vhost, queue, id, None)).await
+    }
+
+    async fn undelete_batch(
+        &self,
+        vhost: &str,
+        queue: &str,
+        id: Option<QueueId>,
+        from: Option<ReplayCursor>,
+    ) -> Result<Reply, ApiError> {
         let result = self.admin.undelete_queue(self.broker_user().as_ref(), vhost, queue, id, from).await;
         self.audit_count(result.as_ref().map(|done| done.messages.replayed), "messages restored");
         let Undeleted { deleted, created, bindings, lost_bindings, messages } =
@@ -285,6 +316,7 @@ fn describe_replay(progress: ReplayProgress) -> HistoryReplayResult {
         missing,
         lost: progress.lost,
         duplicates: progress.duplicates,
+        repeated: progress.repeated,
         operations: progress.operations,
         complete_since: progress.complete_since.map(|time| time.0),
         left,

@@ -59,13 +59,16 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/warren/queues/{vhost}/{queue}/messages" [Management, Vhost, Messages] Ignored AuditedRead ?BROWSE
         -> Object(BrowseResult) => call!(|api, vhost, queue| api.browse(vhost, queue).await);
     /// Delete a message
+    #[planned]
     DELETE "/api/warren/queues/{vhost}/{queue}/messages/{position}" [Management, Vhost, Messages] Ignored AuditedData
         ?LISTED -> NoContent
         => call!(|api, vhost, queue, position| api.remove_message(vhost, queue, position).await);
     /// Move or copy messages; requires write permission on the target
+    #[planned]
     POST "/api/warren/queues/{vhost}/{queue}/move" [Management, Vhost, Messages] Json(MoveRequest) AuditedData ?LISTED
         -> Object(MoveResult) => call!(|api, vhost, queue| api.move_messages(vhost, queue).await);
     /// Purge a queue, optionally with its scheduled messages
+    #[planned]
     POST "/api/warren/queues/{vhost}/{queue}/purge" [Management, Vhost, Purge] Json(PurgeRequest) Audited
         -> Object(PurgeResult) => call!(|api, vhost, queue| api.purge_messages(vhost, queue).await);
     // The text is in the body, so that it stays out of proxies' logs. The handler checks each queue.
@@ -96,7 +99,8 @@ pub(super) static ROUTES: &[Route] = routes! {
         -> NoContent
         => call!(|api, vhost, queue| api.control_group(vhost, queue, QueueControl::ResumeGroup).await);
     /// Purge a message group
-    POST "/api/queues/{vhost}/{queue}/groups/purge" [Management, Vhost, Purge] Json(GroupRequest) Audited
+    #[planned]
+    POST "/api/queues/{vhost}/{queue}/groups/purge" [Management, Vhost, Purge] Json(GroupPurgeRequest) Audited
         -> Object(GroupPurgeResult) => call!(|api, vhost, queue| api.purge_group(vhost, queue).await);
     /// Override the limits of a message group
     PUT "/api/queues/{vhost}/{queue}/groups/limits" [Management, Vhost, Configure] Json(GroupLimitsRequest)
@@ -105,6 +109,7 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/queues/{vhost}/{queue}/scheduled" [Management, Vhost, Messages] Ignored AuditedRead ?SCHEDULED
         -> Object(BrowseResult) => call!(|api, vhost, queue| api.scheduled(vhost, queue).await);
     /// Delete a message that is scheduled or waits for a retry
+    #[planned]
     DELETE "/api/queues/{vhost}/{queue}/scheduled/{position}" [Management, Vhost, Purge] Ignored Audited
         ?LISTED -> NoContent => call!(|api, vhost, queue, position| {
             api.act_on_scheduled(vhost, queue, position, ScheduledAction::Delete).await
@@ -125,14 +130,17 @@ pub(super) static ROUTES: &[Route] = routes! {
         => call!(|api, vhost, queue| api.summarize_history(vhost, queue).await);
     // The body is read, because ignoring a filter in it would erase the whole history.
     /// Erase entries from a history
+    #[planned]
     DELETE "/api/warren/queues/{vhost}/{queue}/history" [Management, Vhost, Messages, Configure] Json AuditedData
         ?ERASE_HISTORY -> Object(HistoryEraseResult)
         => call!(|api, vhost, queue| api.erase_history(vhost, queue).await);
     /// Replay messages from a history; requires write permission on the default exchange
+    #[planned]
     POST "/api/warren/queues/{vhost}/{queue}/history/replay" [Management, Vhost, Messages]
         Json(HistoryReplayRequest) AuditedData -> Object(HistoryReplayResult)
         => call!(|api, vhost, queue| api.replay_history(vhost, queue).await);
     /// Restore a deleted queue; requires the permissions to bind it and to replay
+    #[planned]
     POST "/api/warren/queues/{vhost}/{queue}/undelete" [Management, Vhost, Messages, Configure]
         Json(UndeleteRequest) AuditedData -> Object(UndeleteResult)
         => call!(|api, vhost, queue| api.undelete_queue(vhost, queue).await);

@@ -72,12 +72,13 @@ impl Queue {
     }
 
     /// Like [`Self::admit`]. The message also counts towards its group under `drop-head`, because the rest of its
-    /// replay must not displace it.
-    pub(crate) fn admit_replayed(&mut self, lane: LaneId, message: &Message, now: UnixMillis) {
-        self.admit(lane, message, now);
+    /// replay or move must not displace it.
+    pub(crate) fn admit_replayed(&mut self, lane: LaneId, message: &Message, now: UnixMillis) -> bool {
+        let must_serve = self.admit(lane, message, now);
         if self.settings.overflow == Overflow::DropHead && !lane.is_bucket() {
             self.count_in_group(message);
         }
+        must_serve
     }
 
     fn count_in_group(&mut self, message: &Message) {

@@ -82,7 +82,7 @@ fn a_dry_run_finds_the_duplicates_across_its_batches() {
     let mut count = |run, originals: &[u64]| {
         let origins = originals.iter().copied().map(origin).collect();
         let batch = CountDuplicates { queue: Q, selection: filter(2), run, origins };
-        harness.leader.count_duplicates(harness.now, &batch, &|_, _| true).unwrap()
+        harness.leader.count_duplicates(harness.now, &batch, &|_, _| true).unwrap().duplicates
     };
     assert_eq!([count(1, &[1, 2, 2]), count(1, &[2, 3]), count(2, &[2, 3])], [2, 1, 0]);
 }

@@ -2,7 +2,7 @@
 //!
 //! Such a node refuses a JSON request without running it, and the caller then repeats the request here. So no node needs
 //! to know its peers' releases, during an upgrade, under a hold or after a rollback. New calls and fields need no change
-//! here, because 0.4.0 has neither.
+//! here, unless a field narrows what a request removes.
 //!
 //! Delete this folder, its two callers' branches and `proto/operate_0_4.proto` when upgrades from 0.4.0 end.
 
@@ -49,6 +49,10 @@ pub(crate) async fn respond(broker: &Broker, payload: &Bytes) -> Option<Result<B
 }
 
 fn encode_request(call: &dyn Any) -> Option<Bytes> {
+    // Release 0.4.0 would ignore this filter, and move too much.
+    if call.downcast_ref::<Move>().is_some_and(|request| request.origin.is_some()) {
+        return None;
+    }
     Some(wire::Request { kind: Some(request_of(call)?) }.encode_to_vec().into())
 }
 

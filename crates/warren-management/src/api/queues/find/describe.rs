@@ -21,7 +21,7 @@ type Route = (Arc<str>, Vec<String>);
 #[derive(Default)]
 pub(super) struct Matches {
     queued: Vec<(Arc<QueueSpec>, QueuedMatch, Option<Route>)>,
-    removed: Vec<(Arc<QueueSpec>, HistoryEntry, Option<Route>)>,
+    removed: Vec<(Arc<QueueSpec>, HistoryEntry)>,
     connections: Vec<ConnectionInfo>,
 }
 
@@ -34,14 +34,7 @@ impl Matches {
                 let route = one.location.death.and_then(route);
                 matches.queued.push((Arc::clone(&spec), one, route));
             }
-            for entry in removed {
-                let route = entry.cause.dead_letter_exchange.as_ref().and_then(|used| {
-                    let route =
-                        api.admin.route_dead_letter(spec.id, &entry.message.message, entry.cause.reason);
-                    route.filter(|(current, _)| current == used)
-                });
-                matches.removed.push((Arc::clone(&spec), entry, route));
-            }
+            matches.removed.extend(removed.into_iter().map(|entry| (Arc::clone(&spec), entry)));
         }
         // Listing the consumers involves every connection of the cluster.
         let mut holders = matches.queued.iter().filter_map(|(_, one, _)| one.location.holder.as_ref());
@@ -78,10 +71,10 @@ impl Matches {
                 dead_letter_queues: route.as_ref().map(|(_, queues)| queues.clone()),
             }
         });
-        let removed = self.removed.into_iter().map(|(spec, entry, route)| RemovedMatch {
+        let removed = self.removed.into_iter().map(|(spec, entry)| RemovedMatch {
             queue: spec.name.to_string(),
             entry: describe_entry(&entry),
-            dead_letter_queues: route.map(|(_, queues)| queues),
+            dead_letter_queues: entry.cause.dead_letter_queues.as_deref().map(<[String]>::to_vec),
         });
         FindResult { queued: queued.collect(), removed: removed.collect(), ..result }
     }

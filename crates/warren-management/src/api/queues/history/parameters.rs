@@ -60,7 +60,7 @@ impl<'a> Parameters<'a> {
         if let Some(key) = FILTERS.into_iter().chain(["to"]).find(is_empty) {
             return Err(ApiError::BadRequest(format!("invalid {key}: the value is empty")));
         }
-        self.deny_unknown_in_query(known)
+        self.deny_unknown_in_query(&[known, &["plan"]].concat())
     }
 
     /// Fails on any other query parameter, because a misspelt filter would select the whole history.

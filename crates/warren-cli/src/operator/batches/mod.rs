@@ -1,7 +1,11 @@
-//! Retries and progress reports for commands that send many requests, each of which is safe to repeat.
+//! Retries, progress reports and cancellation for commands that send many requests.
+
+mod interrupt;
 
 use std::time::{Duration, Instant};
 
+pub(crate) use self::interrupt::interruptible;
+use self::interrupt::is_interrupted;
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure};
 
@@ -12,7 +16,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends a request, and retries it after a 503, a timeout or a connection error.
-pub(super) fn retry<T>(api: &Api, mut request: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+pub(crate) fn retry<T>(api: &Api, mut request: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
     let mut first_failure = None;
     loop {
         let failure = match request() {
@@ -23,14 +27,14 @@ pub(super) fn retry<T>(api: &Api, mut request: impl FnMut() -> Result<T, Failure
             eprintln!("{}; retrying for up to {} s", escaped(&failure.to_string()), RETRY_PERIOD.as_secs());
             Instant::now()
         });
-        if since.elapsed() >= RETRY_PERIOD {
+        if since.elapsed() >= RETRY_PERIOD || is_interrupted() {
             return Err(failure);
         }
         std::thread::sleep(RETRY_DELAY);
     }
 }
 
-pub(super) fn is_transient(api: &Api, failure: &Failure) -> bool {
+pub(crate) fn is_transient(api: &Api, failure: &Failure) -> bool {
     matches!(failure, Failure::Refused { status: 503, .. } | Failure::Timeout { .. })
         || (matches!(failure, Failure::Unreachable { .. }) && !failure.is_unknown_ca())
         // This is how the admin socket reports a node that stopped during the request.
@@ -63,7 +67,16 @@ impl Progress {
         api: &Api,
         request: impl FnMut() -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        retry(api, request).inspect_err(|_| {
+        self.send_once(|| retry(api, request))
+    }
+
+    /// Sends a request unless Ctrl-C has stopped the command, and prints the result so far if it fails.
+    pub(crate) fn send_once<T>(&self, request: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+        if is_interrupted() {
+            let summary = self.summary.as_deref().unwrap_or("nothing was changed");
+            return Err(Failure::Failed(format!("cancelled: {summary}")));
+        }
+        request().inspect_err(|_| {
             if let Some(summary) = &self.summary {
                 eprintln!("before the error: {summary}");
             }
