@@ -76,8 +76,13 @@ def test_a_replay_reports_the_batches_before_a_forbidden_user_id(vhost):
     queue.publish("signed", user_id="guest")
     queue.purge()
     done = vhost.run("history", "replay", "jobs", "--to", "other", "--user", f"{user}:secret")
-    assert done.returncode == 1 and "before the error: 1 replayed" in done.stderr, done
-    assert "impersonator" in done.stderr and other.drain() == ["first"]
+    assert done.returncode == 1 and "impersonator" in done.stderr, done
+    assert other.ready() == 0, "the command's plan is refused before any effect"
+    path, login = f"{queue.path}/history/replay", f"{user}:secret"
+    first = vhost.api("POST", path, {"to": "other"}, user=login)
+    status, refusal = http(vhost.node, "POST", path, {"to": "other", "from": first["next"]}, user=login)
+    assert (first["replayed"], status) == (1, 400) and "impersonator" in refusal["reason"]
+    assert other.drain() == ["first"]
 
 
 def test_changes_are_audited_without_the_search_text_of_an_erasure(vhost, queue):

@@ -39,7 +39,10 @@ def assert_arrives_over_tls(node, place, queue):
     options = {"count": 5, "ackmode": "ack_requeue_true", "encoding": "auto"}
 
     def payloads():
-        return [one["payload"] for one in http(place.node, "POST", f"/queues/{place.path}/{queue}/get", options)[1]]
+        return [
+            one["payload"]
+            for one in http(place.node, "POST", f"/queues/{place.path}/{queue}/get", options)[1]
+        ]
 
     eventually(lambda: payloads() == ["sealed"], "the message has arrived")
     assert {one["ssl"] for one in node.http("/api/connections") if one["user"] == "link"} == {True}

@@ -102,7 +102,9 @@ def test_a_pattern_matches_what_the_broker_matches(desk, place):
     assert http(place.node, "PUT", f"/policies/{place.path}/p", body)[0] == 201
     queues = http(place.node, "GET", f"/queues/{place.path}")[1]
     assert [queue["name"] for queue in queues if queue.get("policy")] == ["mails"]
-    permission = http(place.node, "POST", f"/warren/matches/{place.path}", {"pattern": r"^amq\.default$|^LOG"})
+    permission = http(
+        place.node, "POST", f"/warren/matches/{place.path}", {"pattern": r"^amq\.default$|^LOG"}
+    )
     assert permission == (200, {"queues": 0, "total_queues": 5, "exchanges": 1, "names": [""]})
 
 

@@ -49,7 +49,12 @@ def crowded(binary, tmp_path_factory):
         node = made.nodes[0]
         everything = {"configure": f".*|{LONG}", "write": f".*|{LONG}", "read": f".*|{LONG}"}
         local = f"amqp:///{VHOST}"
-        shovel = {"src-uri": local, "src-queue": f"from_{LONG}", "dest-uri": local, "dest-queue": f"to_{LONG}"}
+        shovel = {
+            "src-uri": local,
+            "src-queue": f"from_{LONG}",
+            "dest-uri": local,
+            "dest-queue": f"to_{LONG}",
+        }
         policy = {"pattern": QUEUE, "definition": {"dead-letter-exchange": EXCHANGE}}
         upstream = {"uri": f"amqp://127.0.0.1:{node.address[1]}/{VHOST}", "queue": QUEUE}
         topic = {"exchange": f"topic_{LONG}", "write": LONG, "read": LONG}
@@ -80,7 +85,9 @@ def crowded(binary, tmp_path_factory):
 
 def picture(page, name):
     if folder := os.environ.get("WARREN_LAYOUT_PICTURES"):
-        page.screenshot(path=f"{folder}/{page.viewport_size['width']}-{quote(name.replace(LONG, ''), '')}.png")
+        page.screenshot(
+            path=f"{folder}/{page.viewport_size['width']}-{quote(name.replace(LONG, ''), '')}.png"
+        )
 
 
 @pytest.mark.parametrize(("screen", "scheme"), [(LAPTOP, "light"), (PHONE, "dark")], ids=["laptop", "phone"])

@@ -22,7 +22,7 @@ import { requestPreview, withPlan } from "./plan.js";
  * @property {(object: T) => string} label
  * @property {(object: T, values: import("./dialog.js").Values) => Request} request
  * @property {(object: T) => Request} [previewed] the request whose plan is shown, if the action has plans
- * @property {(object: T, execute: () => Promise<any>) => Promise<unknown>} [run]
+ * @property {(object: T, execute: (request?: Request) => Promise<any>, signal: AbortSignal) => Promise<unknown>} [run]
  */
 
 const CONCURRENT_PREVIEWS = 4;
@@ -60,11 +60,11 @@ export async function openBulkDialog({ title, fields = nothing, action, noun, ou
   const rows = objects.map((object) => ({ object, preview: /** @type {import("./plan.js").Preview | null} */ (null), failure: "", isDone: false }));
   /** @type {Promise<void> | undefined} */
   let work;
-  let isOpen = true;
+  const closed = new AbortController();
   let redraw = () => {};
   const unplanned = previewed ? [...rows] : [];
   const loadPlans = async () => {
-    for (let row; isOpen && previewed && (row = unplanned.shift()); redraw()) {
+    for (let row; !closed.signal.aborted && previewed && (row = unplanned.shift()); redraw()) {
       try {
         row.preview = await requestPreview(...previewed(row.object));
       } catch (error) {
@@ -75,10 +75,10 @@ export async function openBulkDialog({ title, fields = nothing, action, noun, ou
   /** @param {import("./dialog.js").Values} values */
   const runAll = async (values) => {
     for (const row of rows.filter(({ failure }) => !failure)) {
-      if (!isOpen) return;
-      const [method, path, body, headers] = request(row.object, values);
+      if (closed.signal.aborted) return;
+      const execute = ([method, path, body, headers] = request(row.object, values)) => send(method, row.preview ? withPlan(path, row.preview) : path, body, headers);
       try {
-        await run(row.object, () => send(method, row.preview ? withPlan(path, row.preview) : path, body, headers));
+        await run(row.object, execute, closed.signal);
         row.isDone = true;
       } catch (error) {
         row.failure = reasonOf(error);
@@ -92,6 +92,7 @@ export async function openBulkDialog({ title, fields = nothing, action, noun, ou
   const details = ({ preview, failure }) => {
     if (failure) return [`not ${outcome}: ${failure}`];
     if (!preview) return previewed ? ["checking the effect …"] : [];
+    if (preview.selected_description) return [`${count(preview.selected_count)} ${preview.selected_description}`, ...preview.warnings];
     return preview.removes_data ? preview.warnings : ["no messages are lost", ...preview.warnings];
   };
   for (let index = 0; index < CONCURRENT_PREVIEWS; index++) void loadPlans();
@@ -108,7 +109,7 @@ export async function openBulkDialog({ title, fields = nothing, action, noun, ou
     isReady: () => !previewed || rows.every(({ preview, failure }) => preview || failure),
     run: (values) => (work = runAll(values)),
   });
-  isOpen = false;
+  closed.abort();
   if (!work) return [];
   // The request in flight belongs in the report.
   await work;

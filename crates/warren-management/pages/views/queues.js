@@ -3,7 +3,7 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { bytes, change, count, duration, rate, plural } from "../core/format.js";
-import { trackDeletion, trackPurge } from "../core/history.js";
+import { purgeInBatches, trackDeletion, trackPurge } from "../core/history.js";
 import { isReadOnly } from "../core/role.js";
 import { href, path } from "../core/route.js";
 import { Selection, openBulkDialog } from "../ui/bulk.js";
@@ -127,10 +127,11 @@ export function queues(context) {
       outcome: "purged",
       request,
       previewed: request,
-      run: async (queue, execute) => {
-        const { filter } = await trackPurge(queue, execute);
+      run: async (queue, execute, signal) => {
+        const { result, filter } = await trackPurge(queue, () => purgeInBatches(request(queue), { execute, signal }));
         if (filter) purges.push({ queue, filter });
         undo.show(undoPurge([...purges]));
+        if (result.next) throw new Error(`cancelled after ${plural(result.purged, "message")}`);
       },
     });
   };

@@ -21,8 +21,8 @@ pub(super) static ROUTES: &[Route] = routes! {
     DELETE "/api/warren/preview/operator-policies/{vhost}/{name}" [Administrator, Vhost] Ignored Read
         -> Object(Preview) => call!(|api, vhost, name| api.delete_policy(vhost, name, true).await);
     /// Preview deleting a message
-    DELETE "/api/warren/preview/queues/{vhost}/{queue}/messages/{position}" [Management, Vhost, Messages] Ignored Read
-        ?LISTED -> Object(Preview)
+    DELETE "/api/warren/preview/queues/{vhost}/{queue}/messages/{position}" [Management, Vhost, Messages] Ignored
+        AuditedRead ?LISTED -> Object(Preview)
         => call!(|api, vhost, queue, position| api.remove_message(vhost, queue, position).await);
     /// Preview deleting a scheduled message
     DELETE "/api/warren/preview/queues/{vhost}/{queue}/scheduled/{position}" [Management, Vhost, Purge] Ignored Read
@@ -30,8 +30,8 @@ pub(super) static ROUTES: &[Route] = routes! {
             api.act_on_scheduled(vhost, queue, position, ScheduledAction::Delete).await
         });
     /// Preview moving or copying messages
-    POST "/api/warren/preview/queues/{vhost}/{queue}/move" [Management, Vhost, Messages] Json(MoveRequest) Read
-        ?LISTED -> Object(Preview) => call!(|api, vhost, queue| api.move_messages(vhost, queue).await);
+    POST "/api/warren/preview/queues/{vhost}/{queue}/move" [Management, Vhost, Messages] Json(MoveRequest)
+        AuditedRead ?LISTED -> Object(Preview) => call!(|api, vhost, queue| api.move_messages(vhost, queue).await);
     /// Preview purging a queue
     POST "/api/warren/preview/queues/{vhost}/{queue}/purge" [Management, Vhost, Purge] Json(PurgeRequest) Read
         -> Object(Preview) => call!(|api, vhost, queue| api.purge_messages(vhost, queue).await);
@@ -39,15 +39,17 @@ pub(super) static ROUTES: &[Route] = routes! {
     POST "/api/warren/preview/queues/{vhost}/{queue}/groups/purge" [Management, Vhost, Purge] Json(GroupPurgeRequest)
         Read -> Object(Preview) => call!(|api, vhost, queue| api.purge_group(vhost, queue).await);
     /// Preview erasing entries from a history
-    DELETE "/api/warren/preview/queues/{vhost}/{queue}/history" [Management, Vhost, Messages, Configure] Json Read
-        ?ERASE_HISTORY -> Object(Preview) => call!(|api, vhost, queue| api.erase_history(vhost, queue).await);
+    DELETE "/api/warren/preview/queues/{vhost}/{queue}/history" [Management, Vhost, Messages, Configure] Json
+        AuditedRead ?ERASE_HISTORY -> Object(Preview) => call!(|api, vhost, queue| api.erase_history(vhost, queue).await);
     /// Preview replaying messages from a history
     POST "/api/warren/preview/queues/{vhost}/{queue}/history/replay" [Management, Vhost, Messages]
-        Json(HistoryReplayRequest) Read -> Object(Preview)
+        Json(HistoryReplayRequest)
+        AuditedRead -> Object(Preview)
         => call!(|api, vhost, queue| api.replay_history(vhost, queue).await);
     /// Preview restoring a deleted queue
     POST "/api/warren/preview/queues/{vhost}/{queue}/undelete" [Management, Vhost, Messages, Configure]
-        Json(UndeleteRequest) Read -> Object(Preview)
+        Json(UndeleteRequest)
+        AuditedRead -> Object(Preview)
         => call!(|api, vhost, queue| api.undelete_queue(vhost, queue).await);
     /// Preview altering a queue
     POST "/api/warren/preview/queues/{vhost}/{queue}/alter" [Management, Vhost, Configure] Json(AlterQueueRequest) Read
