@@ -23,10 +23,10 @@ pub(crate) fn body_size<N: TryFrom<u64>, const MIN: u64>(text: &str) -> Result<N
 /// Options shared by all benchmarks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CommonArguments {
-    /// Broker URIs, such as amqp://user:password@host:port/vhost. Connections use them round-robin [default: guest on
-    /// 127.0.0.1]
+    /// Broker URIs, such as amqp://user:password@host:port/vhost. Connections use them round-robin [default: the node
+    /// that WARREN_NODE or the configured data directory selects, or else guest on 127.0.0.1]
     #[arg(long, value_name = "URI,…", value_delimiter = ',')]
-    uris: Vec<String>,
+    pub(crate) uris: Vec<String>,
     /// Process IDs of the brokers, to report their combined CPU time, memory and disk writes.
     #[arg(long, value_name = "PID,…", value_delimiter = ',')]
     pub(crate) pids: Vec<u32>,
@@ -110,7 +110,7 @@ impl QueueArguments {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RunArguments {
     #[command(flatten)]
-    common: CommonArguments,
+    pub(crate) common: CommonArguments,
     /// Name the queues PREFIX-0, PREFIX-1 and so on [default: bench and a random suffix; bench alone with --keep,
     /// --publish-only or --consume-only]
     #[arg(long, value_name = "PREFIX")]

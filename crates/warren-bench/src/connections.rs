@@ -24,7 +24,7 @@ use crate::workers::{run_workers, worker_share};
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ConnectionsArguments {
     #[command(flatten)]
-    common: CommonArguments,
+    pub(crate) common: CommonArguments,
     /// Number of connections to open.
     #[arg(
         long,

@@ -59,6 +59,26 @@ pub struct Arguments {
     kind: Kind,
 }
 
+impl Arguments {
+    /// Takes the broker from `find` if the command line names none. `find` gets the scheme, and may return a URI.
+    ///
+    /// # Errors
+    /// Returns the error of `find`.
+    pub fn or_uri<E>(mut self, find: impl FnOnce(&str) -> Result<Option<String>, E>) -> Result<Self, E> {
+        let (common, scheme) = match &mut self.kind {
+            Kind::Run(arguments) => (&mut arguments.run.common, Scheme::Amqp),
+            Kind::Stream(arguments) => (&mut arguments.common, Scheme::Stream),
+            Kind::Churn(arguments) => (&mut arguments.common, Scheme::Amqp),
+            Kind::Declare(arguments) => (&mut arguments.common, Scheme::Amqp),
+            Kind::Connections(arguments) => (&mut arguments.common, Scheme::Amqp),
+        };
+        if common.uris.is_empty() {
+            common.uris.extend(find(scheme.prefix().trim_end_matches("://"))?);
+        }
+        Ok(self)
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Kind {
     /// Publish and consume messages; report throughput, latency, losses and the broker's resource usage.

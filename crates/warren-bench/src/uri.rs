@@ -26,7 +26,7 @@ impl Scheme {
         }
     }
 
-    fn prefix(self) -> &'static str {
+    pub(crate) fn prefix(self) -> &'static str {
         match self {
             Self::Amqp => "amqp://",
             Self::Nats => "nats://",

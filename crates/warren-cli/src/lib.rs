@@ -6,6 +6,7 @@
 pub mod admin;
 mod command;
 mod escape;
+mod locate;
 pub mod manual;
 mod operator;
 mod private_file;
@@ -14,6 +15,8 @@ mod raw_stdout;
 
 pub use command::Command;
 pub use escape::{EscapingWriter, escaped, json as escaped_json};
+pub use locate::listeners::bench_uri;
+pub use locate::{DEFAULT_USER, DEV_VARIABLE, point_at_dev};
 pub use operator::backup::stream as backup_stream;
 pub use operator::standby::syntax as standby_syntax;
 pub use operator::{AmqpOptions, Failure, StoreFunctions, parse_field, print_stdout};

@@ -28,6 +28,9 @@ pub const CLOSED_PORT_MARKER: &str = "port-closed";
 /// The file with the hosts that the certificates of a cluster's nodes may name.
 pub const NODE_HOSTS_FILE: &str = "node-hosts";
 
+/// The file in which `rabbitmq-plugins` records the enabled plugins of a node that has no `enabled_plugins`.
+pub const LISTED_PLUGINS_FILE: &str = "listed-plugins";
+
 /// Whether a node has run with this data directory, and continues as the same member. A restored node is new.
 #[must_use]
 pub fn has_run(directory: &Path) -> bool {

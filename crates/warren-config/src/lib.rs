@@ -19,6 +19,7 @@ mod reader;
 pub mod reload;
 mod security;
 mod settings;
+pub mod socket_path;
 mod sources;
 mod stomp;
 mod stream;
@@ -43,7 +44,8 @@ pub use self::data_dir::DataDirectory;
 pub use self::memory::available_memory;
 pub use self::origin::{ConfigError, Origin};
 pub use self::rabbitmq::{
-    AdoptedSettings, KeyClass, enabled_plugins_file, enabled_plugins_variable, log_level_named, schema_keys,
+    AdoptedSettings, KeyClass, default_plugins, enabled_plugins_file, enabled_plugins_variable,
+    log_level_named, schema_keys,
 };
 use self::reader::{Reader, default_of};
 pub use self::settings::{Arity, Privacy, SECTIONS, SETTINGS, Section, Setting, suggestion};
@@ -208,9 +210,29 @@ pub fn local_data_dir(variables: &BTreeMap<String, String>) -> PathBuf {
     choose_local_data_dir(variables).path
 }
 
+/// Like [`configured_data_dir`], but `RABBITMQ_MNESIA_BASE` and `RABBITMQ_MNESIA_DIR` count too.
+pub fn named_data_dir(variables: &BTreeMap<String, String>) -> Option<PathBuf> {
+    let (mut sources, process) = read_local_sources(variables);
+    let chosen = DataDirectory::choose(&mut sources, &process);
+    let paths = &sources.data_paths;
+    (chosen.is_configured || paths.base.is_some() || paths.directory.is_some()).then_some(chosen.path)
+}
+
+/// Returns the name that the environment variable `RABBITMQ_NODENAME` gives a node, unless a setting overrides it.
+pub fn rabbitmq_node_name(variables: &BTreeMap<String, String>) -> Option<String> {
+    let origin = Origin::Variable(variables.get_key_value("RABBITMQ_NODENAME")?.0.clone());
+    let given = read_local_sources(variables).0.given.remove("node_name")?;
+    (given.origin == origin).then_some(given.values)?.pop()
+}
+
 fn choose_local_data_dir(variables: &BTreeMap<String, String>) -> DataDirectory {
+    let (mut sources, process) = read_local_sources(variables);
+    DataDirectory::choose(&mut sources, &process)
+}
+
+fn read_local_sources(variables: &BTreeMap<String, String>) -> (Sources, Environment<'_>) {
     let process = Environment { variables, default_file: Path::new(DEFAULT_FILE) };
-    DataDirectory::choose(&mut Sources::read(None, &Flags::new(), &process, &host_name()), &process)
+    (Sources::read(None, &Flags::new(), &process, &host_name()), process)
 }
 
 /// Returns the host name, which is part of the default node name.

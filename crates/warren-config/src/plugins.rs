@@ -40,6 +40,9 @@ pub const BUILT_IN_PLUGINS: &[&str] = &[
     "rabbitmq_web_stomp",
 ];
 
+/// The plugins whose listeners are open if nothing lists the enabled plugins.
+pub(crate) const DEFAULT_PLUGINS: &[&str] = &["rabbitmq_management", "rabbitmq_prometheus"];
+
 /// Whether Warren provides the features of this plugin.
 pub fn is_built_in(name: &str) -> bool {
     BUILT_IN_PLUGINS.contains(&name)

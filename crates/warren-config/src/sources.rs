@@ -24,6 +24,7 @@ const NON_SERVER_VARIABLES: &[&str] = &[
     "WARREN_USER",
     "WARREN_OUTPUT",
     "WARREN_CA",
+    "WARREN_DEV_JSON",
     "WARREN_CACHE",
     "WARREN_BIN",
     "WARREN_OLD_BIN",

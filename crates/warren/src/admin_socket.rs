@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
 use warren_config::ADMIN_SOCKET_NAME as NAME;
+use warren_config::socket_path::with_short;
 use warren_management::Management;
 
 /// Maximum number of connections. Only local commands and health checks use the socket.
@@ -56,14 +57,14 @@ fn open(path: &Path) -> io::Result<UnixListener> {
         Ok(found) if !found.file_type().is_socket() => {
             return Err(io::Error::new(ErrorKind::AlreadyExists, "the path exists and is not a socket"));
         }
-        Ok(_) => match UnixStream::connect(path) {
+        Ok(_) => match with_short(path, |path| UnixStream::connect(path)) {
             Ok(_) => return Err(io::Error::new(ErrorKind::AddrInUse, "another process is listening on it")),
             Err(_) => fs::remove_file(path)?,
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
-    let listener = UnixListener::bind(path)?;
+    let listener = with_short(path, |path| UnixListener::bind(path))?;
     fs::set_permissions(path, Permissions::from_mode(MODE))?;
     Ok(listener)
 }
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_regular_file_and_an_overlong_path_are_errors() {
+    async fn a_regular_file_is_an_error_and_a_long_path_is_not() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(NAME);
         fs::write(&path, "content").unwrap();
@@ -93,6 +94,7 @@ mod tests {
         assert_eq!(fs::read_to_string(&path).unwrap(), "content");
         let deep = directory.path().join("d".repeat(120));
         fs::create_dir(&deep).unwrap();
-        assert_eq!(open(&deep.join(NAME)).unwrap_err().kind(), ErrorKind::InvalidInput);
+        let _listener = open(&deep.join(NAME)).unwrap();
+        assert_eq!(open(&deep.join(NAME)).unwrap_err().kind(), ErrorKind::AddrInUse);
     }
 }

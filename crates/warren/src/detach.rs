@@ -66,7 +66,7 @@ fn wait_for_socket(child: &mut Child, data_dir: &Path) -> std::io::Result<()> {
             return Err(std::io::Error::other(format!("the node stopped ({status})")));
         }
         // Check the listener's PID, because another node may be listening on the socket.
-        let peer = UnixStream::connect(&socket)
+        let peer = warren_config::socket_path::with_short(&socket, |path| UnixStream::connect(path))
             .and_then(|stream| Ok(rustix::net::sockopt::socket_peercred(stream)?));
         if peer.is_ok_and(|peer| peer.pid == pid) {
             break;

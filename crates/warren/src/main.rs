@@ -111,7 +111,9 @@ fn main() -> ExitCode {
             from_nodes: warren_broker::restore_from_nodes,
         }),
         Command::Pipe(command) => command.run(),
-        Command::Bench(arguments) => warren_bench::bench(arguments),
+        Command::Bench(arguments) => arguments
+            .or_uri(warren_cli::bench_uri)
+            .map_or_else(warren_cli::Failure::report, warren_bench::bench),
         Command::Completions { shell } => manual::completions(Cli::command(), shell),
         Command::Kubernetes(job) => job.run(),
         Command::ManualPages { directory } => manual::pages(Cli::command(), &directory),

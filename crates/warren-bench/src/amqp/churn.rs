@@ -27,7 +27,7 @@ pub(crate) struct ChurnArguments {
     #[arg(value_enum)]
     what: ObjectKind,
     #[command(flatten)]
-    common: CommonArguments,
+    pub(crate) common: CommonArguments,
     /// The start of the queues' names. A random suffix follows it.
     #[arg(long, value_name = "PREFIX", default_value = DEFAULT_PREFIX)]
     queue_prefix: String,

@@ -22,7 +22,7 @@ use crate::uri::Scheme;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DeclareArguments {
     #[command(flatten)]
-    common: CommonArguments,
+    pub(crate) common: CommonArguments,
     /// Name the queues PREFIX-0, PREFIX-1 and so on [default: bench and a random suffix]
     #[arg(long, value_name = "PREFIX")]
     queue_prefix: Option<String>,

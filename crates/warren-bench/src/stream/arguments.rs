@@ -11,7 +11,7 @@ use crate::names::with_random_suffix;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct StreamArguments {
     #[command(flatten)]
-    pub(super) common: CommonArguments,
+    pub(crate) common: CommonArguments,
     /// Nodes for the consumers, used round-robin [default: the replicas that the broker reports]
     #[arg(long, value_name = "URI,…", value_delimiter = ',')]
     pub(super) consumer_uris: Vec<String>,

@@ -29,6 +29,7 @@ const NODE_FILES: &[&str] = &[
     "leaving-cluster",
     "left-cluster",
     "timeline",
+    warren_config::data_files::LISTED_PLUGINS_FILE,
     crate::queues::saved_files::DIRECTORY,
 ];
 /// The suffix of a file that is being written.

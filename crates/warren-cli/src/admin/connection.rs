@@ -1,4 +1,5 @@
-//! Combines the options with the configuration file, and creates the HTTP client.
+//! Combines the options with the configuration file, and creates the HTTP client. If neither has an address, `locate`
+//! selects the node.
 //!
 //! Both syntaxes use version 1's configuration keys as the IDs of their options.
 
@@ -13,7 +14,9 @@ use ureq::tls::{ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use super::actions::{file_error, read};
 use super::config_file::{self, Section};
-use crate::operator::api::{Api, Failure, load_certificates};
+use crate::locate::{Location, Options, Selection, is_local_host};
+use crate::operator::api::{Api, Failure, load_certificates, split_user};
+use crate::operator::socket::Socket;
 
 const DEFAULT_TIMEOUT_S: u64 = 120;
 
@@ -55,7 +58,13 @@ pub(super) fn command() -> clap::Command {
 }
 
 /// The effective options.
-pub(super) struct Settings(Section);
+pub(super) struct Settings {
+    values: Section,
+    /// The admin socket that replaces the address.
+    socket: Option<Socket>,
+    /// The file in `WARREN_CA`, if `WARREN_NODE` has selected the node.
+    ca: Option<PathBuf>,
+}
 
 impl Settings {
     pub(super) fn read(matches: &ArgMatches) -> Result<Self, Failure> {
@@ -64,18 +73,61 @@ impl Settings {
             .filter(|id| matches.value_source(id) != Some(ValueSource::DefaultValue))
             .filter_map(|id| Some((id.to_owned(), matches.get_raw(id)?.next_back()?.to_str()?.to_owned())))
             .collect();
-        let mut values = read_section(&given)?;
+        let selection = Selection::new(Options::default());
+        let mut values = read_section(&given, &selection)?;
         if given.contains_key("hostname") || given.contains_key("port") {
             expand_uri(&mut values)?;
         }
         values.extend(given);
         expand_uri(&mut values)?;
-        Ok(Self(values))
+        let mut settings = Self { values, socket: None, ca: None };
+        // Under `warren dev`, the default port of this host belongs to another broker.
+        let is_dev_host = |host: &str| selection.is_dev() && is_local_host(host.trim_matches(['[', ']']));
+        if settings.get("port").is_none() && settings.get("hostname").is_none_or(is_dev_host) {
+            settings.select(&selection)?;
+        }
+        Ok(settings)
+    }
+
+    /// Takes the address from the node that the environment names, and the login unless the settings have one.
+    fn select(&mut self, selection: &Selection) -> Result<(), Failure> {
+        match selection.named() {
+            Some(Location::Url(url)) => {
+                self.set_url(&url)?;
+                self.ca.clone_from(&selection.ca);
+            }
+            Some(Location::Named(socket)) => self.socket = Some(socket),
+            Some(_) | None => return Ok(()),
+        }
+        if let (Some(login), false) = (&selection.user, self.has_any(&["username", "password"])) {
+            let (user, password) = split_user(login)?;
+            self.values.insert("username".to_owned(), user.to_owned());
+            self.values.insert("password".to_owned(), password.to_owned());
+        }
+        Ok(())
+    }
+
+    fn set_url(&mut self, url: &str) -> Result<(), Failure> {
+        let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
+        let uri = url.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+        let uri = uri
+            .ok_or_else(|| Failure::Usage("invalid WARREN_NODE: expected http[s]://HOST:PORT".to_owned()))?;
+        let is_tls = uri.scheme_str() == Some("https");
+        let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+        self.values.insert("hostname".to_owned(), uri.host().unwrap_or_default().to_owned());
+        self.values.insert("port".to_owned(), port.to_string());
+        self.values.extend(is_tls.then(|| ("scheme".to_owned(), "https".to_owned())));
+        self.values.entry("path_prefix".to_owned()).or_insert_with(|| uri.path().to_owned());
+        Ok(())
+    }
+
+    fn has_any(&self, keys: &[&str]) -> bool {
+        keys.iter().any(|key| self.values.contains_key(*key))
     }
 
     /// Returns a setting. An empty one counts as unset, which is how Puppet writes an undefined path.
     pub(super) fn get(&self, key: &str) -> Option<&str> {
-        self.0.get(key).map(String::as_str).filter(|value| !value.is_empty())
+        self.values.get(key).map(String::as_str).filter(|value| !value.is_empty())
     }
 
     pub(super) fn is_on(&self, key: &str) -> bool {
@@ -106,19 +158,25 @@ impl Settings {
     pub(super) fn connect(&self, url: &str) -> Result<Api, Failure> {
         let timeout_s = self.number("request_timeout", DEFAULT_TIMEOUT_S)?;
         let tls = if url.starts_with("https:") { self.tls()? } else { TlsConfig::default() };
+        let has_tls_options = ["ssl_ca_cert_file", "ssl_cert_file"].iter().any(|key| self.get(key).is_some());
+        let ca = self.ca.as_deref().filter(|_| !has_tls_options && !self.is_on("ssl_insecure"));
+        let open = |login: &str| match (&self.socket, ca) {
+            (Some(socket), _) => Api::from_socket_as(socket.clone(), login, timeout_s),
+            (None, Some(_)) => Api::new(url, login, timeout_s, ca),
+            (None, None) => Api::with_tls(url, login, timeout_s, tls.clone()),
+        };
         let login = |[user, password]: [Option<&str>; 2]| {
             format!("{}:{}", user.unwrap_or("guest"), password.unwrap_or("guest"))
         };
-        let given = ["username", "password"].map(|key| self.0.get(key).map(String::as_str));
-        let api = Api::with_tls(url, &login(given), timeout_s, tls.clone())?;
+        let given = ["username", "password"].map(|key| self.values.get(key).map(String::as_str));
+        let api = open(&login(given))?;
         // Testcontainers passes no credentials, even if the container's variables replace `guest`.
         let variables = warren_config::variables();
         let first_user = ["RABBITMQ_DEFAULT_USER", "RABBITMQ_DEFAULT_PASS"];
         let first_user = login(first_user.map(|name| variables.get(name).map(String::as_str)));
-        let is_default =
-            ["username", "password", "hostname", "port"].iter().all(|key| !self.0.contains_key(*key));
+        let is_default = !self.has_any(&["username", "password", "hostname", "port"]);
         if is_default && first_user != login(given) && api.authenticates(&first_user)? {
-            return Api::with_tls(url, &first_user, timeout_s, tls);
+            return open(&first_user);
         }
         Ok(api)
     }
@@ -139,9 +197,11 @@ impl Settings {
     }
 }
 
-fn read_section(given: &Section) -> Result<Section, Failure> {
+fn read_section(given: &Section, selection: &Selection) -> Result<Section, Failure> {
     let default = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".rabbitmqadmin.conf"));
-    let default = default.filter(|path| path.is_file()).map(|path| path.display().to_string());
+    // Under `warren dev`, the user's file describes another broker. It applies only if the command names a section.
+    let is_wanted = !selection.is_dev() || given.get("node").is_some_and(|section| section != "default");
+    let default = default.filter(|path| is_wanted && path.is_file()).map(|path| path.display().to_string());
     let mut sections = match given.get("config").or(default.as_ref()) {
         Some(path) => config_file::parse(&super::actions::read_text(path)?).map_err(|line| {
             file_error(path, format!("line {line}: expected `[section]` or `key = value`"))

@@ -21,10 +21,9 @@ pub const NAME: &str = "rabbitmqadmin";
 
 /// Runs `rabbitmqadmin` with these arguments.
 pub fn run(arguments: &[String]) -> ExitCode {
-    let has_v2_variables = warren_config::variables().keys().any(|name| name.starts_with("RABBITMQADMIN_"));
     match (v1::parse(arguments), v2::parse(arguments)) {
         // A few commands, such as `list queues`, are valid in both.
-        (Ok(_), Ok(matches)) if has_v2_variables || matches.subcommand_name() == Some("export") => {
+        (Ok(_), Ok(matches)) if has_v2_variables() || matches.subcommand_name() == Some("export") => {
             v2::run(&matches)
         }
         (Ok(command), _) => v1::run(command),
@@ -34,6 +33,21 @@ pub fn run(arguments: &[String]) -> ExitCode {
         }
         (Err(_), Err(error)) => error.exit(),
     }
+}
+
+/// Keeps the variables that describe the host's broker from the `rabbitmqadmin` that `command` runs.
+pub fn remove_broker_variables(command: &mut std::process::Command) {
+    for name in v2::broker_variables() {
+        command.env_remove(name);
+    }
+    // Any variable selects version 2's output, which a script may parse. This one has its default value.
+    if has_v2_variables() {
+        command.env("RABBITMQADMIN_NODE_ALIAS", "default");
+    }
+}
+
+fn has_v2_variables() -> bool {
+    warren_config::variables().keys().any(|name| name.starts_with("RABBITMQADMIN_"))
 }
 
 /// Prints a result. A pipe gets it unchanged, because it may hold the only copy of a consumed message.

@@ -355,7 +355,7 @@ fn config(timeout_s: u64, tls: TlsConfig) -> ureq::config::Config {
 }
 
 /// Splits the value of `--user` into the name and the password.
-pub(super) fn split_user(user: &str) -> Result<(&str, &str), Failure> {
+pub(crate) fn split_user(user: &str) -> Result<(&str, &str), Failure> {
     user.split_once(':').ok_or_else(|| Failure::Usage("invalid --user: expected NAME:PASSWORD".to_owned()))
 }
 

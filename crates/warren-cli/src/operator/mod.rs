@@ -20,7 +20,6 @@ mod find;
 mod groups;
 mod history;
 mod https;
-pub(crate) mod local;
 mod manage;
 mod messages;
 mod migrate;
@@ -53,6 +52,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::escape::escape_json;
+use crate::locate::{Options, Selection};
 
 pub use self::amqp_options::AmqpOptions;
 use self::api::{Api, decode};
@@ -87,26 +87,22 @@ pub use self::topology::parse_field;
 pub(crate) use self::topology::{Exchanges, exchanges};
 pub(crate) use self::upgrade::{Upgrade, upgrade};
 
-/// The URL to use if no node is given and none is found on this machine.
-pub(crate) const DEFAULT_NODE: &str = "http://127.0.0.1:15672";
-/// The default credentials.
-pub(crate) const DEFAULT_USER: &str = "guest:guest";
-
 /// The connection and output options that all commands share.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Common options")]
 pub(crate) struct Connection {
-    /// URL of any node's HTTP API. Without it, the command uses a local node's admin socket, or http://127.0.0.1:15672.
-    #[arg(long, value_name = "URL", env = "WARREN_NODE")]
+    /// URL of any node's HTTP API. Without it, the command uses a local node's admin socket, or http://127.0.0.1:15672
+    /// [env: WARREN_NODE]
+    #[arg(long, value_name = "URL")]
     node: Option<String>,
-    /// Credentials for the HTTP API [default: guest:guest]
-    #[arg(long, value_name = "NAME:PASSWORD", env = "WARREN_USER", hide_env_values = true)]
+    /// Credentials for the HTTP API [default: guest:guest] [env: WARREN_USER]
+    #[arg(long, value_name = "NAME:PASSWORD")]
     user: Option<String>,
     /// Data directory of the local node to connect to.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["node", "user"])]
     data_dir: Option<PathBuf>,
-    /// Certificate (PEM) of an https node's CA, or of the node itself [default: the public root CAs]
-    #[arg(long, value_name = "FILE", env = "WARREN_CA")]
+    /// Certificate (PEM) of an https node's CA, or of the node itself [default: the public root CAs] [env: WARREN_CA]
+    #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
     /// Output format. Tables are tab-separated when stdout is not a terminal.
     #[arg(long, short, value_enum, env = "WARREN_OUTPUT", default_value_t = Output::Table)]
@@ -121,32 +117,17 @@ impl Connection {
         self.api_with_timeout(self.timeout)
     }
 
-    /// Returns the admin socket of the selected local node, unless the options name a URL.
-    fn local_socket(&self) -> Option<socket::Socket> {
-        if self.node.is_some() {
-            return None;
-        }
-        match local::named(self.data_dir.as_deref()) {
-            Some(named) if self.data_dir.is_some() || named.connect().is_ok() => Some(named),
-            Some(_) => None,
-            // If there are several local nodes, fall back to the default port.
-            None => local::choose(local::sockets()).ok().flatten(),
-        }
+    fn selection(&self) -> Selection {
+        Selection::new(Options {
+            url: self.node.as_deref(),
+            user: self.user.as_deref(),
+            ca: self.ca.as_deref(),
+            data_dir: self.data_dir.as_deref(),
+        })
     }
 
     fn api_with_timeout(&self, timeout_s: u64) -> Result<Api, Failure> {
-        let (node, user) = (self.node.as_deref(), self.user.as_deref());
-        match (self.local_socket(), user) {
-            (Some(socket), None) => Ok(Api::from_socket(socket, timeout_s)),
-            // The node may serve only HTTPS, or the default port may be another node's.
-            (Some(socket), Some(user)) if local::named(None).is_some() || !is_default_node_listening() => {
-                Api::from_socket_as(socket, user, timeout_s)
-            }
-            _ => {
-                let (node, user) = (node.unwrap_or(DEFAULT_NODE), user.unwrap_or(DEFAULT_USER));
-                Api::new(node, user, timeout_s, self.ca.as_deref())
-            }
-        }
+        self.selection().api(timeout_s)
     }
 
     /// Prints a response in the selected format: unchanged as JSON, or parsed and passed to `format`.
@@ -161,10 +142,6 @@ impl Connection {
         }
         Ok(())
     }
-}
-
-fn is_default_node_listening() -> bool {
-    std::net::TcpStream::connect(DEFAULT_NODE.trim_start_matches("http://")).is_ok()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -57,7 +57,7 @@ impl Socket {
     /// Returns an error if no process is listening on the socket, or if the process belongs to an untrusted
     /// user.
     pub(crate) fn connect(&self) -> io::Result<UnixStream> {
-        let stream = UnixStream::connect(&self.path)?;
+        let stream = warren_config::socket_path::with_short(&self.path, |path| UnixStream::connect(path))?;
         if self.trust == Trust::Discovered {
             let server = rustix::net::sockopt::socket_peercred(&stream)?.uid.as_raw();
             if server != ROOT_UID && server != rustix::process::geteuid().as_raw() {

@@ -24,7 +24,8 @@ pub enum Tool {
 }
 
 impl Tool {
-    const ALL: [Self; 6] =
+    /// All tools.
+    pub const ALL: [Self; 6] =
         [Self::Ctl, Self::Diagnostics, Self::Plugins, Self::Queues, Self::Streams, Self::Upgrade];
 
     /// Returns the tool's program name.

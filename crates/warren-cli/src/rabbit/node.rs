@@ -1,4 +1,4 @@
-//! Finds the node that a command runs against: the one that `WARREN_NODE` names, or else a local one.
+//! Opens the node that `locate` selects, or the one that `--node` names in RabbitMQ's notation.
 
 use std::path::Path;
 
@@ -6,9 +6,9 @@ use warren_api::{CurrentUser, Listener, Overview};
 
 use super::command_line::CommandLine;
 use super::error::{CommandError, EX_USAGE};
+use crate::locate::{DEFAULT_USER, Location, Options, Selection, is_local_host, local};
 use crate::operator::api::{Api, Failure};
-use crate::operator::socket::Socket;
-use crate::operator::{DEFAULT_NODE, DEFAULT_USER, local};
+use crate::operator::socket::{Socket, Trust, socket_in_directory};
 use warren_config as config;
 
 /// The default timeout for a request, in seconds.
@@ -24,37 +24,68 @@ pub(crate) struct Target {
     pub(crate) listeners: Vec<Listener>,
 }
 
+pub(crate) fn selection(line: &CommandLine) -> Selection {
+    Selection::new(Options { data_dir: line.option("data-dir").map(Path::new), ..Options::default() })
+}
+
 /// Finds the node that the command line selects.
 ///
 /// # Errors
 /// Returns an error if no node is reachable or the choice is ambiguous.
 pub(crate) fn find(line: &CommandLine) -> Result<Target, CommandError> {
     let timeout = line.timeout_s().unwrap_or(DEFAULT_TIMEOUT_S).max(1);
-    let wanted = line.option("node");
-    let variables = config::variables();
-    let variable = |name: &str| variables.get(name).map(String::as_str).filter(|value| !value.is_empty());
-    let data_dir = line.option("data-dir").map(Path::new);
-    if let (None, Some(url)) = (data_dir, variable("WARREN_NODE")) {
-        let ca = variable("WARREN_CA").map(Path::new);
-        let api = Api::new(url, variable("WARREN_USER").unwrap_or(DEFAULT_USER), timeout, ca)?;
-        return open(api, wanted);
+    let (selection, option) = (selection(line), line.option("node"));
+    if selection.is_dev() {
+        return open(dev_api(&selection, option, timeout)?, option);
     }
-    if let (Some(socket), true) = (local::named(data_dir), wanted.is_none() || data_dir.is_some()) {
-        return open(Api::from_socket(socket, timeout), wanted);
-    }
-    if wanted.is_none() {
-        let only =
-            local::choose(local::sockets()).map_err(|sockets| ambiguous_node_error(sockets, timeout))?;
-        if let Some(socket) = only {
-            return open(Api::from_socket(socket, timeout), wanted);
+    // As in RabbitMQ, the variable is the default of `--node`.
+    let variable = config::rabbitmq_node_name(&config::variables());
+    let wanted = option.or(variable.as_deref());
+    let connect = |socket: Socket| open(Api::from_socket(socket, timeout), wanted);
+    let over_tcp = |wanted: Option<&str>| open(selection.api_at(selection.url(), timeout)?, wanted);
+    let default = match selection.location() {
+        Location::Url(_) => return over_tcp(option),
+        Location::Named(socket) if line.option("data-dir").is_some() => {
+            return open(Api::from_socket(socket, timeout), option);
         }
-    }
-    for socket in local::named(None).into_iter().chain(local::sockets()) {
-        if let Ok(node) = open(Api::from_socket(socket, timeout), wanted) {
-            return Ok(node);
+        Location::Named(socket) | Location::Inaccessible(socket) if option.is_none() => {
+            return connect(socket);
         }
+        Location::Named(socket) | Location::Inaccessible(socket) | Location::Found(socket) => connect(socket),
+        Location::Several(sockets) if wanted.is_none() => return Err(ambiguous_node_error(sockets, timeout)),
+        Location::Several(sockets) => Err(ambiguous_node_error(sockets, timeout)),
+        Location::Unknown => return over_tcp(wanted),
+    };
+    let Some(wanted) = wanted else { return default };
+    // A node that has the name comes before one for which it is an alias, and before one whose name is still unknown.
+    let has_name = |node: &Target| node.is_up && is_name_of(wanted, &node.name);
+    if default.as_ref().is_ok_and(has_name) {
+        return default;
     }
-    open(Api::new(DEFAULT_NODE, variable("WARREN_USER").unwrap_or(DEFAULT_USER), timeout, None)?, wanted)
+    let mut others: Vec<Target> =
+        local::sockets().into_iter().filter_map(|socket| connect(socket).ok()).collect();
+    if let Some(index) = others.iter().position(has_name) {
+        return Ok(others.swap_remove(index));
+    }
+    match (default, others.len()) {
+        (Ok(node), _) => Ok(node),
+        (Err(_), 0) => over_tcp(Some(wanted)),
+        (Err(error), _) => others.into_iter().find(|node| !node.is_up).ok_or(error),
+    }
+}
+
+/// Creates a client for a node of `warren dev`. Commands such as `stop_app` need its admin socket.
+fn dev_api(selection: &Selection, wanted: Option<&str>, timeout: u64) -> Result<Api, Failure> {
+    let named =
+        selection.dev_nodes.iter().find(|node| wanted.is_some_and(|wanted| is_name_of(wanted, &node.name)));
+    let node = named.or(selection.dev_nodes.first());
+    match node.map(|node| socket_in_directory(&node.data_dir, Trust::Explicit)) {
+        // A script that has chosen another login expects that user's permissions.
+        Some(socket) if selection.login() == DEFAULT_USER && socket.connect().is_ok() => {
+            Ok(Api::from_socket(socket, timeout))
+        }
+        Some(_) | None => selection.api_at(node.map_or(selection.url(), |node| &node.http_url), timeout),
+    }
 }
 
 fn open(api: Api, wanted: Option<&str>) -> Result<Target, CommandError> {
@@ -85,13 +116,22 @@ fn default_name() -> String {
     format!("warren@{}", config::host_name())
 }
 
+/// Whether `wanted` is the node's name. As in RabbitMQ, it may omit the host.
+fn is_name_of(wanted: &str, name: &str) -> bool {
+    let (head, host) = wanted.split_once('@').unwrap_or((wanted, ""));
+    wanted == name
+        || name.split_once('@').is_some_and(|(own_head, own_host)| {
+            head == own_head && (host.is_empty() || (is_local_host(host) && is_local_host(own_host)))
+        })
+}
+
 /// Whether `wanted` refers to the node called `name`. Scripts use RabbitMQ's default name, `rabbit`, with or without a
 /// host.
 fn refers_to(wanted: &str, name: &str) -> bool {
     let (head, host) = wanted.split_once('@').unwrap_or((wanted, ""));
     let own = name.split_once('@').map_or(name, |(_, host)| host);
     let short = |host: &str| host.split('.').next().unwrap_or_default().to_owned();
-    wanted == name
+    is_name_of(wanted, name)
         || (head == "rabbit"
             && (matches!(host, "" | "localhost")
                 || host == own
@@ -101,17 +141,6 @@ fn refers_to(wanted: &str, name: &str) -> bool {
 /// Whether a node name has a host part that is not this host.
 pub(crate) fn is_on_another_host(name: &str) -> bool {
     name.split_once('@').is_some_and(|(_, host)| !is_local_host(host))
-}
-
-/// Whether a host name or address clearly refers to this host.
-pub(crate) fn is_local_host(host: &str) -> bool {
-    match host.parse::<std::net::IpAddr>() {
-        Ok(address) => address.is_loopback(),
-        Err(_) => {
-            matches!(host, "" | "localhost")
-                || host.split('.').next() == config::host_name().split('.').next()
-        }
-    }
 }
 
 fn unreachable_node(wanted: Option<&str>, reason: &str) -> CommandError {
@@ -150,6 +179,8 @@ mod tests {
             ("rabbit@b", "warren@a", false),
             ("warren@b", "warren@a", false),
             ("n2", "n1", false),
+            ("hare", "hare@a", true),
+            ("hare", "warren@a", false),
         ] {
             assert_eq!(refers_to(wanted, name), expected, "{wanted} {name}");
         }

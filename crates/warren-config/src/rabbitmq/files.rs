@@ -12,6 +12,7 @@ use super::plugin_list::PluginList;
 use super::translation::Translation;
 use super::{terms, variables};
 use crate::origin::{ConfigError, Origin};
+use crate::plugins::DEFAULT_PLUGINS;
 use crate::syntax::VALUE_MAX_BYTES;
 use crate::syntax::conf::{self, Statement};
 use crate::syntax::erlang::{self, Term, Value};
@@ -101,6 +102,13 @@ pub fn enabled_plugins_variable(environment: &BTreeMap<String, String>) -> Optio
     let mut translation = Translation::default();
     read_variables(&mut translation, None, environment, &crate::host_name());
     Some(variables::plugin_list(&translation)?.listed.into_iter().map(|entry| entry.key).collect())
+}
+
+/// Returns the plugins that a node with these environment variables enables if its `enabled_plugins` does not exist.
+pub fn default_plugins(environment: &BTreeMap<String, String>) -> &'static [&'static str] {
+    let mut translation = Translation::default();
+    read_variables(&mut translation, None, environment, &crate::host_name());
+    if variables::additional_node(&translation).is_some() { &[] } else { DEFAULT_PLUGINS }
 }
 
 /// Reads the environment and `rabbitmq-env.conf` into `translation`.

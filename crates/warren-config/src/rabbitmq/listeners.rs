@@ -2,7 +2,9 @@
 
 use super::keys::Entry;
 use super::translation::Translation;
+use super::variables::additional_node;
 use crate::origin::Origin;
+use crate::plugins::DEFAULT_PLUGINS;
 
 /// The addresses of one kind of listener, with the key that configures them.
 type Addresses = Option<(Vec<String>, Origin)>;
@@ -133,6 +135,14 @@ fn open(translation: &mut Translation, plugin: &Plugin, [mut plain, mut secure]:
             }
             (plain, secure) = (default(Vec::new()), None);
         }
+    } else if plain.is_none()
+        && DEFAULT_PLUGINS.contains(&plugin.name)
+        && let Some(origin) = additional_node(translation)
+    {
+        let warning =
+            format!("{origin}: {} opens no default port, because the file does not exist", plugin.name);
+        translation.warnings.push(warning);
+        plain = Some((Vec::new(), origin));
     }
     for (setting, addresses) in plugin.settings.into_iter().zip([plain, secure]) {
         if let Some((addresses, origin)) = addresses {

@@ -34,7 +34,7 @@ pub use self::cluster::AdoptedSettings;
 pub(crate) use self::cluster::{ClusterKeys, Output};
 pub(crate) use self::data_paths::DataPaths;
 pub use self::direct::log_level_named;
-pub use self::files::{enabled_plugins_file, enabled_plugins_variable};
+pub use self::files::{default_plugins, enabled_plugins_file, enabled_plugins_variable};
 pub(crate) use self::keys::is_within;
 pub use self::schema::{KeyClass, schema_keys};
 pub(crate) use self::translation::{AuthKeys, RejectedKey, Translation};

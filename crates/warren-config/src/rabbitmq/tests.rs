@@ -366,6 +366,16 @@ fn the_list_of_plugins_opens_and_closes_listeners() {
 }
 
 #[test]
+fn a_node_with_its_own_port_and_a_missing_list_of_plugins_opens_no_default_port() {
+    let mut image = conf("mqtt.listeners.tcp.1 = 1");
+    image.add(&[("RABBITMQ_ENABLED_PLUGINS_FILE", &image.path("missing"))]);
+    image.assert_settings(&["http_listen = [::]:15672"]);
+    image.add(&[("RABBITMQ_NODE_PORT", "5673")]);
+    image.assert_settings(&["http_listen = none", "metrics_listen = none", "mqtt_listen = [[::]:1]"]);
+    assert!(crate::default_plugins(&image.variables).is_empty());
+}
+
+#[test]
 fn an_empty_rabbitmq_variable_counts_as_unset() {
     let mut image = conf("default_user = ann\ndefault_pass = secret");
     image.add(&[

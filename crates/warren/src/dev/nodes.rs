@@ -12,11 +12,10 @@ use serde_json::{Map, Value, json};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpSocket;
 use tokio::net::unix::pipe;
+use warren_cli::DEFAULT_USER;
 
 use super::processes::own_program;
 
-/// The default user and password, which work only on loopback.
-pub(super) const LOGIN: &str = "guest:guest";
 /// The variables that a node inherits: those of the dynamic linker, the CA certificates and an emulator.
 const INHERITED_PREFIXES: [&str; 3] = ["LD_", "SSL_CERT_", "QEMU_"];
 /// Fewer than the default, because each shard adds disk syncs to the startup, and timers to an idle node.
@@ -42,7 +41,7 @@ pub(super) const LISTENERS: [Listener; 6] = [
     Listener { name: "mqtt", label: "MQTT", variable: Some("MQTT_URL"), scheme: "mqtt" },
     Listener { name: "stomp", label: "STOMP", variable: Some("STOMP_URL"), scheme: "stomp" },
     Listener { name: "stream", label: "Streams", variable: Some("STREAM_URL"), scheme: "rabbitmq-stream" },
-    Listener { name: "http", label: "HTTP", variable: Some("WARREN_NODE"), scheme: "http" },
+    Listener { name: "http", label: "HTTP", variable: None, scheme: "http" },
     Listener { name: "metrics", label: "Metrics", variable: None, scheme: "http" },
 ];
 
@@ -70,6 +69,7 @@ pub(super) struct Node {
     pub(super) name: String,
     pub(super) pid: Pid,
     pub(super) log: PathBuf,
+    data_dir: PathBuf,
     /// One port for each of [`LISTENERS`].
     ports: Vec<Reservation>,
     _cluster_port: Reservation,
@@ -90,7 +90,8 @@ pub(super) fn start(count: u8, directory: &Path, nodes: &mut Vec<Node>) -> io::R
         let mut command =
             own_program(|name| INHERITED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)))?;
         command.arg("server").arg("--config").arg(&config);
-        command.arg("--data-dir").arg(directory.join(format!("dev{number}")));
+        let data_dir = directory.join(format!("dev{number}"));
+        command.arg("--data-dir").arg(&data_dir);
         command.args(["--node-name", &name, "--bootstrap-wait-ms", "0", "--shards", SHARDS]);
         // On a small tmpfs, the disk alarm would block the first publish without any message.
         command.args(["--disk-free-limit", "0"]);
@@ -105,7 +106,15 @@ pub(super) fn start(count: u8, directory: &Path, nodes: &mut Vec<Node>) -> io::R
         command.stdin(Stdio::null()).stdout(sender.into_blocking_fd()?).stderr(File::create(&log)?);
         // Ctrl+C must not stop the broker before the command has cleaned up.
         let pid = Pid::from_child(&command.process_group(0).spawn()?);
-        nodes.push(Node { name, pid, log, ports, _cluster_port: cluster_port, stdout: Some(receiver) });
+        nodes.push(Node {
+            name,
+            pid,
+            log,
+            data_dir,
+            ports,
+            _cluster_port: cluster_port,
+            stdout: Some(receiver),
+        });
     }
     Ok(())
 }
@@ -142,7 +151,7 @@ impl Node {
             let url = match (listener.name, listener.scheme) {
                 ("metrics", scheme) => format!("{scheme}://{address}/metrics"),
                 ("http", scheme) => format!("{scheme}://{address}"),
-                (_, scheme) => format!("{scheme}://{LOGIN}@{address}"),
+                (_, scheme) => format!("{scheme}://{DEFAULT_USER}@{address}"),
             };
             (listener, url)
         })
@@ -166,6 +175,7 @@ pub(super) fn to_json(nodes: &[Node]) -> Value {
         fields.insert("name".to_owned(), json!(node.name));
         fields.insert("pid".to_owned(), json!(node.pid.as_raw_pid()));
         fields.insert("log".to_owned(), json!(node.log.to_string_lossy()));
+        fields.insert("data_dir".to_owned(), json!(node.data_dir.to_string_lossy()));
         Value::Object(fields)
     };
     let mut fields = nodes.first().map(Node::url_fields).unwrap_or_default();

@@ -38,6 +38,15 @@ const VARIABLES: &[(&str, &str)] = &[
     ("table_style", "TABLE_STYLE"),
 ];
 
+/// The options in [`VARIABLES`] that do not describe a particular broker.
+const PORTABLE_OPTIONS: &[&str] = &["vhost", "request_timeout", "quiet", "non_interactive", "table_style"];
+
+/// Returns the names of the variables that select a broker or log in to it.
+pub(super) fn broker_variables() -> impl Iterator<Item = String> {
+    let selecting = VARIABLES.iter().filter(|(id, _)| !PORTABLE_OPTIONS.contains(id));
+    selecting.map(|(_, name)| format!("RABBITMQADMIN_{name}"))
+}
+
 fn operations() -> impl Iterator<Item = &'static Operation> {
     [topology::OPERATIONS, access::OPERATIONS, parameters::OPERATIONS, cluster::OPERATIONS]
         .into_iter()

@@ -18,7 +18,7 @@ use warren_config::reload::LISTENERS_SUSPENDED;
 
 use super::api::{Api, Failure};
 use super::status::standby_line;
-use super::{Connection, DEFAULT_NODE, DEFAULT_USER, Output, pluralize, print_json, print_stdout};
+use super::{Connection, Output, pluralize, print_json, print_stdout};
 use crate::escape::escaped;
 
 const PROBLEMS_PATH: &str = "/api/warren/problems";
@@ -102,8 +102,7 @@ fn collect(api: &Api, arguments: &DoctorArguments) -> Result<(Vec<Problem>, Stan
     check_clock(api, QUERIED_NODE, &mut findings)?;
     let connection = &arguments.connection;
     for node in &arguments.also {
-        let user = connection.user.as_deref().unwrap_or(DEFAULT_USER);
-        let api = Api::new(node, user, connection.timeout, connection.ca.as_deref())?;
+        let api = connection.selection().api_at(node, connection.timeout)?;
         check_clock(&api, node, &mut findings)?;
     }
     if problems.iter().any(|problem| problem.kind == kinds::CLOCK_DIFFERENCE.name) {
@@ -144,7 +143,8 @@ fn parse_http_date(date: &str) -> Option<i64> {
 
 /// Explains why the node could not be queried.
 fn diagnose_failure(connection: &Connection, failure: &Failure) -> Problem {
-    let node = connection.node.as_deref().unwrap_or(DEFAULT_NODE);
+    let selection = connection.selection();
+    let node = selection.url();
     match failure {
         Failure::AccessDenied(reason) if reason.contains("localhost") => query_failed(
             format!("{node} allows this user to log in only from localhost."),

@@ -58,14 +58,13 @@ pub(super) fn deletions(api: &Api, target: &QueueTarget) -> Option<Vec<DeletedQu
 
 fn note(command: &str, target: &QueueTarget, selection: &str) {
     let ((vhost, queue), connection) = (target.names(), &target.connection);
-    let given = |variable: &str, value: &String| std::env::var(variable).ok().as_ref() != Some(value);
     let path = |path: &std::path::PathBuf| path.to_string_lossy().into_owned();
     // Credentials are left out, also those in a URL.
     let options = [
         ("vhost", (vhost != "/").then(|| vhost.to_owned())),
-        ("node", connection.node.clone().filter(|url| given("WARREN_NODE", url)).map(without_credentials)),
+        ("node", connection.node.clone().map(without_credentials)),
         ("data-dir", connection.data_dir.as_ref().map(path)),
-        ("ca", connection.ca.as_ref().map(path).filter(|file| given("WARREN_CA", file))),
+        ("ca", connection.ca.as_ref().map(path)),
     ];
     let option = |(name, value): (&str, Option<String>)| {
         let value = value?;

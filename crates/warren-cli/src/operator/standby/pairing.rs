@@ -14,7 +14,7 @@ use super::unshipped::{self, MessageFile};
 use super::{PATH, PROGRESS_INTERVAL, Pairing, Rejoin};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, WriteMethod, decode};
-use crate::operator::{Connection, DEFAULT_NODE, pluralize, read_text};
+use crate::operator::{Connection, pluralize, read_text};
 
 const PASSWORD_VARIABLE: &str = "WARREN_PRIMARY_PASSWORD";
 /// How long to wait for the primary to report the first cut, which the standby's next request carries.
@@ -96,9 +96,10 @@ impl<'a> Clusters<'a> {
             );
         }
         let connection = &arguments.connection;
+        let selection = connection.selection();
         let ca = match arguments.primary_ca.as_deref() {
             Some(ca) if ca.as_os_str() == "public" => None,
-            ca => ca.or(connection.ca.as_deref()),
+            ca => ca.or(selection.ca.as_deref()),
         };
         let (standby, primary) = (connection.api()?, Api::new(&url.address, &login, connection.timeout, ca)?);
         standby.get(PATH)?;
@@ -148,8 +149,9 @@ impl<'a> Clusters<'a> {
     fn wait_for_copy(self) -> Result<Value, Failure> {
         let connection = &self.arguments.connection;
         // The admin socket needs no login, so only a client that uses TCP ever needs this one.
-        let node = connection.node.as_deref().unwrap_or(DEFAULT_NODE);
-        let mut fallback = Some(Api::new(node, &self.login, connection.timeout, connection.ca.as_deref())?);
+        let selection = connection.selection();
+        let mut fallback =
+            Some(Api::new(selection.url(), &self.login, connection.timeout, selection.ca.as_deref())?);
         let (mut api, mut progress) = (self.standby, CopyProgress::new());
         loop {
             match api.get(PATH) {

@@ -1,24 +1,29 @@
-//! Reads and writes RabbitMQ's `enabled_plugins` file.
+//! Reads and writes RabbitMQ's `enabled_plugins` file, and the record that replaces it on a node without one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use warren_config::data_files::LISTED_PLUGINS_FILE;
+use warren_config::plugins::is_built_in;
+use warren_config::reload::replace_file;
 use warren_config::syntax::erlang::{self, Term, Value};
 use warren_types::text;
 
 use crate::rabbit::command_line::CommandLine;
 use crate::rabbit::error::{CommandError, EX_DATAERR};
-use crate::rabbit::node::Target;
+use crate::rabbit::node::{Target, selection};
 
 /// Names of plugins.
 pub(crate) type Plugins = BTreeSet<String>;
 
 const STANDARD_FILE: &str = "/etc/rabbitmq/enabled_plugins";
 
-/// The plugins that are enabled if there is no `enabled_plugins` file.
-const DEFAULT_PLUGINS: [&str; 2] = ["rabbitmq_management", "rabbitmq_prometheus"];
+/// Returns the variables that describe the selected node. Under `warren dev`, they describe the host's broker instead.
+pub(crate) fn variables(line: &CommandLine) -> BTreeMap<String, String> {
+    if selection(line).is_dev() { BTreeMap::new() } else { warren_config::variables() }
+}
 
 /// Returns the path of the `enabled_plugins` file that a node would read in the current environment, or else the one
 /// that `node` reads.
@@ -30,7 +35,7 @@ pub(crate) fn path(line: &CommandLine, node: Option<&Target>) -> Result<Option<P
         warren_config::enabled_plugins_file(variables)
             .map_err(|error| CommandError::failed(error.to_string()))
     };
-    match find(&warren_config::variables())? {
+    match find(&variables(line))? {
         None if node.and_then(reads_standard_file) == Some(true) => Ok(Some(PathBuf::from(STANDARD_FILE))),
         found => Ok(found),
     }
@@ -53,14 +58,19 @@ fn reads_standard_file(node: &Target) -> Option<bool> {
 }
 
 /// Reads the explicitly enabled plugins.
-pub(crate) fn read(path: &Path) -> Result<Plugins, CommandError> {
+pub(crate) fn read(line: &CommandLine, path: &Path) -> Result<Plugins, CommandError> {
     let failed = |reason: String| CommandError::Failed {
         code: EX_DATAERR,
         text: format!("failed to read {}: {reason}", path.display()),
     };
     match std::fs::read(path) {
         Ok(bytes) => parse(&text::decode(&bytes).map_err(|error| failed(error.to_string()))?).map_err(failed),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(DEFAULT_PLUGINS.map(str::to_owned).into()),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Ok(warren_config::default_plugins(&variables(line))
+                .iter()
+                .map(|name| (*name).to_owned())
+                .collect())
+        }
         Err(error) => Err(failed(error.to_string())),
     }
 }
@@ -68,6 +78,26 @@ pub(crate) fn read(path: &Path) -> Result<Plugins, CommandError> {
 /// Writes the file in place, since it may be a mount point, which cannot be replaced.
 pub(crate) fn write(path: &Path, plugins: &Plugins) -> Result<(), CommandError> {
     std::fs::write(path, format(plugins))
+        .map_err(|error| CommandError::failed(format!("failed to write {}: {error}", path.display())))
+}
+
+/// Returns the path of a local node's record. The node never reads it: it only makes `list` agree with `enable`.
+pub(crate) fn record_path(line: &CommandLine, node: Option<&Target>) -> Option<PathBuf> {
+    match node.and_then(|node| node.api.socket()) {
+        Some(socket) => Some(socket.path.with_file_name(LISTED_PLUGINS_FILE)),
+        None => Some(selection(line).data_dir()?.join(LISTED_PLUGINS_FILE)),
+    }
+}
+
+/// Reads a record, which is empty until a command has written it.
+pub(crate) fn read_record(path: &Path) -> Plugins {
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    text.lines().filter(|name| is_built_in(name)).map(str::to_owned).collect()
+}
+
+/// Replaces a record.
+pub(crate) fn write_record(path: &Path, plugins: &Plugins) -> Result<(), CommandError> {
+    replace_file(path, Some(&plugins.iter().map(|name| format!("{name}\n")).collect::<String>()))
         .map_err(|error| CommandError::failed(format!("failed to write {}: {error}", path.display())))
 }
 

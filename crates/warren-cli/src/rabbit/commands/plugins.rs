@@ -12,10 +12,11 @@ use warren_types::RABBITMQ_VERSION;
 use super::plugin_file::{self, Plugins};
 use super::plugin_listeners::{self, has_listeners, is_listening};
 use super::{startup, suspension};
+use crate::locate::is_local_host;
 use crate::rabbit::command::{Action, Command, Tool, UNLIMITED_ARITY};
 use crate::rabbit::command_line::{CommandLine, Flag, Kind, flag, short};
 use crate::rabbit::error::{CommandError, EX_USAGE};
-use crate::rabbit::node::{Target, find, is_local_host, is_on_another_host};
+use crate::rabbit::node::{Target, find, is_on_another_host};
 use crate::rabbit::output::Output;
 
 const PLUGINS: &[Tool] = &[Tool::Plugins];
@@ -94,6 +95,10 @@ pub(crate) const COMMANDS: &[Command] = &[
 /// The enabled plugins, and the node that runs them.
 struct State {
     file: Option<PathBuf>,
+    /// Where a local node without a file has its explicitly enabled plugins.
+    record: Option<PathBuf>,
+    /// The plugins in `RABBITMQ_ENABLED_PLUGINS`.
+    variable: Option<Plugins>,
     /// Whether the node has a list of plugins. Without one, it uses every configured authentication backend.
     has_list: bool,
     explicit: Plugins,
@@ -120,8 +125,9 @@ impl State {
             },
         };
         let file = plugin_file::path(line, node.as_ref())?;
+        let record = if file.is_none() { plugin_file::record_path(line, node.as_ref()) } else { None };
         let (explicit, enabled) = if let Some(file) = &file {
-            let explicit = plugin_file::read(file)?;
+            let explicit = plugin_file::read(line, file)?;
             (explicit.clone(), with_dependencies(&explicit))
         } else {
             // Without a file, Warren's own settings determine the enabled plugins. The Prometheus plugin is
@@ -130,19 +136,23 @@ impl State {
                 Some(node) => has_listeners(name) && is_listening(node, name),
                 None => matches!(**name, "rabbitmq_management" | "rabbitmq_prometheus"),
             };
-            let mut explicit: Plugins =
+            let mut listening: Plugins =
                 BUILT_IN_PLUGINS.iter().filter(is_on).map(|name| (*name).to_owned()).collect();
-            let enabled = with_dependencies(&explicit);
-            explicit.remove("rabbitmq_prometheus");
-            (explicit, enabled)
+            let mut recorded = record.as_deref().map(plugin_file::read_record).unwrap_or_default();
+            recorded.retain(|name| !has_listeners(name) || listening.contains(name));
+            let enabled = with_dependencies(&(&listening | &recorded));
+            listening.remove("rabbitmq_prometheus");
+            (&listening | &recorded, enabled)
         };
-        Ok(Self { has_list: file.as_ref().is_some_and(|file| file.exists()), file, explicit, enabled, node })
+        let has_list = file.as_ref().is_some_and(|file| file.exists());
+        let variable = warren_config::enabled_plugins_variable(&plugin_file::variables(line));
+        Ok(Self { file, record, variable, has_list, explicit, enabled, node })
     }
 
     /// Like [`Self::read`], but `RABBITMQ_ENABLED_PLUGINS` replaces the file, as it does for the node.
     fn effective(line: &CommandLine) -> Result<Self, CommandError> {
         let state = Self::read(line)?;
-        Ok(match warren_config::enabled_plugins_variable(&warren_config::variables()) {
+        Ok(match state.variable.clone() {
             Some(explicit) => {
                 Self { enabled: with_dependencies(&explicit), explicit, has_list: true, ..state }
             }
@@ -322,6 +332,9 @@ fn apply(state: &State, explicit: Plugins, requested_plugins: &Plugins) -> Resul
                      restart the node."
                 )));
             }
+            if let Some(record) = state.record.as_ref().filter(|_| explicit != state.explicit) {
+                plugin_file::write_record(record, &explicit)?;
+            }
         }
     }
     // A suspended node opens the right listeners when it resumes.
@@ -333,7 +346,7 @@ fn apply(state: &State, explicit: Plugins, requested_plugins: &Plugins) -> Resul
         }
         report_restart(node, &(requested_plugins | &stopped))?;
     }
-    if warren_config::enabled_plugins_variable(&warren_config::variables()).is_some() {
+    if state.variable.is_some() {
         eprintln!("warning: the node ignores enabled_plugins while RABBITMQ_ENABLED_PLUGINS is set");
     }
     let section = |title: &str, names: &Plugins| {
@@ -342,6 +355,7 @@ fn apply(state: &State, explicit: Plugins, requested_plugins: &Plugins) -> Resul
     };
     let outcome = match live_node {
         _ if started.is_empty() && stopped.is_empty() => "Plugin configuration unchanged.".to_owned(),
+        _ if state.record.is_some() => "They are built in.".to_owned(),
         _ if state.file.is_none() => "They are built in.\nPlugin configuration unchanged.".to_owned(),
         Some(node) => format!("Applied the plugin configuration to {}.", node.name),
         None => "Offline change; changes will take effect at broker restart.".to_owned(),

@@ -1,30 +1,38 @@
 //! Finds the nodes on this machine by their admin sockets.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::socket::{Socket, Trust, socket_in_directory};
+use rustix::process::{Flock, FlockType, fcntl_getlk};
 use warren_config as config;
+
+use crate::operator::socket::{Socket, Trust, socket_in_directory};
 
 /// The kernel's list of Unix sockets.
 const PROC_NET_UNIX: &str = "/proc/net/unix";
 /// The data directories of the system service and of a node that replaces RabbitMQ.
 const SYSTEM_DATA_DIRS: [&str; 2] = ["/var/lib/warren", "/var/lib/rabbitmq/warren"];
-/// A file that exists in every data directory that a node has used.
-const NODE_ID_FILE: &str = "node-id";
+/// The file in a data directory that a running node has locked.
+const STORE_LOCK: &str = "store/LOCK";
 /// The default data directory, relative to the working directory.
 const DEFAULT_DATA_DIR: &str = "warren-data";
 
-/// Returns the socket in `data_dir` or, if that is `None`, in the configured data directory. If a socket is
-/// returned, callers must not try other nodes.
-pub(crate) fn named(data_dir: Option<&Path>) -> Option<Socket> {
-    let named = match data_dir {
-        Some(directory) => directory.to_path_buf(),
-        // A flag may have overridden the configured directory, in which case no node has used it.
-        None => config::configured_data_dir(&config::variables())
-            .filter(|named| named.join(NODE_ID_FILE).exists())?,
-    };
+/// Returns the socket in the data directory that a variable or the configuration file names.
+pub(super) fn configured() -> Option<Socket> {
+    // A flag may have overridden the configured directory, in which case no node has used it.
+    let named = config::named_data_dir(&config::variables())
+        .filter(|named| config::data_files::has_identity(named))?;
     Some(socket_in_directory(&named, Trust::Explicit))
+}
+
+/// Whether a connection fails for another reason than that the node is down. Some file systems support no sockets.
+pub(super) fn is_inaccessible(socket: &Socket) -> bool {
+    let is_running = || {
+        let lock = std::fs::File::open(socket.path.with_file_name(STORE_LOCK));
+        lock.is_ok_and(|lock| matches!(fcntl_getlk(&lock, &Flock::from(FlockType::WriteLock)), Ok(Some(_))))
+    };
+    socket.connect().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied || is_running())
 }
 
 /// Returns the sockets that accept connections: first those in the standard locations, then the others that the kernel
@@ -50,7 +58,7 @@ pub(crate) fn sockets() -> Vec<Socket> {
 ///
 /// # Errors
 /// Returns all sockets if the choice is ambiguous.
-pub(crate) fn choose(sockets: Vec<Socket>) -> Result<Option<Socket>, Vec<Socket>> {
+pub(super) fn choose(sockets: Vec<Socket>) -> Result<Option<Socket>, Vec<Socket>> {
     let default_dir = std::path::absolute(DEFAULT_DATA_DIR).unwrap_or_else(|_| DEFAULT_DATA_DIR.into());
     match sockets.as_slice() {
         [] => Ok(None),
@@ -77,7 +85,10 @@ fn paths(listed: &str) -> impl Iterator<Item = PathBuf> {
     let is_throwaway = |path: &PathBuf| {
         path.iter().any(|part| part.to_string_lossy().starts_with(warren_config::DEV_DIRECTORY_PREFIX))
     };
-    listed.lines().filter_map(path).filter(is_admin_socket).filter(move |path| !is_throwaway(path))
+    // Such a path was valid only in the process that bound it.
+    let is_private = |path: &PathBuf| path.starts_with(config::socket_path::OWN_DESCRIPTORS);
+    let all = listed.lines().filter_map(path).filter(is_admin_socket);
+    all.filter(move |path| !is_throwaway(path) && !is_private(path))
 }
 
 #[cfg(test)]
@@ -92,10 +103,5 @@ mod tests {
             0000000000000000: 00000002 00000000 00010000 0001 01 33 @/tmp/.X11-unix/X0\n\
             0000000000000000: 00000002 00000000 00010000 0001 01 34 /run/docker.sock\n";
         assert_eq!(paths(listed).collect::<Vec<_>>(), [PathBuf::from("/srv/a b/admin.sock")]);
-    }
-
-    #[test]
-    fn an_explicit_data_directory_is_always_used() {
-        assert_eq!(named(Some(Path::new("/srv/node"))).unwrap().path, Path::new("/srv/node/admin.sock"));
     }
 }
