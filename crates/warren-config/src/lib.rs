@@ -59,6 +59,8 @@ pub const MESSAGE_SIZE_MAX_BYTES: u64 = 512 << 20;
 pub const DEV_DIRECTORY_PREFIX: &str = "warren-dev-";
 /// File name of the admin socket in the data directory.
 pub const ADMIN_SOCKET_NAME: &str = "admin.sock";
+/// The header in which a starting node reports its escaped name on the admin socket.
+pub const ADMIN_SOCKET_NODE_HEADER: &str = "warren-node";
 /// The path of a request for AMQP on the admin socket. The escaped name of a virtual host follows it, unless the client
 /// will log in with a password.
 pub const ADMIN_SOCKET_AMQP_PATH: &str = "/amqp/";

@@ -48,6 +48,12 @@ pub(crate) async fn respond(
                 response.extensions_mut().insert(RefusalDelay(admin.refusal_delay(from)));
             }
         }
+        // A command must not mistake a starting node for the one that it was asked to stop.
+        if let (None, Peer::Operator(_)) = (management.admin(), peer)
+            && let Ok(name) = header::HeaderValue::from_str(&warren_types::uri::escape(&management.node_name))
+        {
+            response.headers_mut().insert(warren_config::ADMIN_SOCKET_NODE_HEADER, name);
+        }
         if is_from_ui {
             // The UI has its own login form. This header would make the browser prompt as well.
             response.headers_mut().remove(header::WWW_AUTHENTICATE);

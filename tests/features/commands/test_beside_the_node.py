@@ -170,12 +170,29 @@ def test_the_kernel_says_who_is_an_operator_whatever_the_files_mode(node, tmp_pa
         node.data_path.chmod(0o700)
 
 
-def test_a_path_too_long_for_a_socket_does_not_keep_a_node_from_starting(binary, tmp_path, shell):
-    deep = tmp_path / ("d" * 110)
-    with clusters.Cluster(binary, deep, size=1) as made:
-        node = made.nodes[0]
-        eventually(lambda: "failed to create the admin socket" in node.log_path.read_text(), "the node warns")
-        assert shell(f"warren users list --node http://127.0.0.1:{node.http_port}").status == 0
+def test_the_socket_works_in_a_directory_too_deep_for_a_socket_address(binary, tmp_path, shell):
+    with clusters.Cluster(binary, tmp_path / ("d" * 110), size=1) as made:
+        assert shell("rabbitmqctl list_users", made.nodes[0]).status == 0
+
+
+def test_a_node_starts_without_its_socket(shell, own):
+    assert own.stop() == 0
+    (own.data_path / "admin.sock").touch()
+    own.start()
+    eventually(lambda: "failed to create the admin socket" in own.log_path.read_text(), "the node warns")
+    assert shell(f"warren check ready --wait 60 --node http://127.0.0.1:{own.http_port}").status == 0
+
+
+def test_a_node_without_a_file_lists_the_plugins_that_were_enabled(shell, own):
+    def listed():
+        return set(shell("rabbitmq-plugins list -E -m", own).out.split())
+
+    before, names = listed(), {"rabbitmq_shovel", "rabbitmq_federation_management"}
+    assert before.isdisjoint(names)
+    assert shell(f"rabbitmq-plugins enable {' '.join(names)}", own).status == 0
+    assert listed() == before | names
+    assert shell("rabbitmq-plugins disable --offline rabbitmq_shovel", own).status == 0
+    assert listed() == before | {"rabbitmq_federation_management"}
 
 
 def test_a_node_that_still_starts_answers_and_is_not_said_to_run(shell, binary, tmp_path):

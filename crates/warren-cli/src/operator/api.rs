@@ -54,6 +54,8 @@ enum Transport {
 struct Response {
     status: u16,
     date: Option<String>,
+    /// The name of a starting node.
+    node: Option<String>,
     body: Value,
 }
 
@@ -165,6 +167,15 @@ impl Api {
         let mut response = self.send("GET", path, &[], None)?;
         let date = response.date.take();
         Ok((response.into_body(path)?, date))
+    }
+
+    /// Returns the name of a local node that may still be starting. A starting node of 0.4.0 does not report it.
+    pub(crate) fn local_node_name(&self) -> Option<String> {
+        let response = self.send("GET", "/api/whoami", &[], None).ok()?;
+        match &response.node {
+            Some(escaped) => warren_types::uri::unescape(escaped).ok(),
+            None => response.body.get("node")?.as_str().map(str::to_owned),
+        }
     }
 
     /// Whether the node accepts these credentials (`NAME:PASSWORD`), regardless of the user's tags.
@@ -282,10 +293,11 @@ impl Api {
             eprintln!("Warning: the clients of {nodes} are missing, because there was no response in time");
         }
         let status = response.status().as_u16();
-        let date = response.headers().get("date").and_then(|date| date.to_str().ok()).map(str::to_owned);
+        let header = |name: &str| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
+        let (date, node) = (header("date"), header(warren_config::ADMIN_SOCKET_NODE_HEADER));
         let body = response.body_mut().with_config().limit(RESPONSE_MAX_BYTES).read_to_string();
         let body = body.map_err(|error| self.failure(error))?;
-        Ok(Response { status, date, body: parse(status, &body)? })
+        Ok(Response { status, date, node, body: parse(status, &body)? })
     }
 
     /// Sends a request whose duration depends on the size of a file. The node would continue after a timeout, so this

@@ -57,21 +57,19 @@ pub(crate) fn find(line: &CommandLine) -> Result<Target, CommandError> {
         Location::Unknown => return over_tcp(wanted),
     };
     let Some(wanted) = wanted else { return default };
-    // A node that has the name comes before one for which it is an alias, and before one whose name is still unknown.
-    let has_name = |node: &Target| node.is_up && is_name_of(wanted, &node.name);
+    // A node that has the name comes before one for which it is an alias.
+    let has_name = |node: &Target| is_name_of(wanted, &node.name);
     if default.as_ref().is_ok_and(has_name) {
         return default;
     }
-    let mut others: Vec<Target> =
-        local::sockets().into_iter().filter_map(|socket| connect(socket).ok()).collect();
-    if let Some(index) = others.iter().position(has_name) {
-        return Ok(others.swap_remove(index));
+    let mut has_match = default.is_ok();
+    for node in local::sockets().into_iter().filter_map(|socket| connect(socket).ok()) {
+        if has_name(&node) {
+            return Ok(node);
+        }
+        has_match = true;
     }
-    match (default, others.len()) {
-        (Ok(node), _) => Ok(node),
-        (Err(_), 0) => over_tcp(Some(wanted)),
-        (Err(error), _) => others.into_iter().find(|node| !node.is_up).ok_or(error),
-    }
+    if has_match { default } else { over_tcp(Some(wanted)) }
 }
 
 /// Creates a client for a node of `warren dev`. Commands such as `stop_app` need its admin socket.
@@ -96,7 +94,8 @@ fn open(api: Api, wanted: Option<&str>) -> Result<Target, CommandError> {
     let (name, is_up, listeners) = match found {
         Ok((name, listeners)) => (name.unwrap_or_default(), true, listeners.unwrap_or_default()),
         Err(Failure::Refused { status: 503, .. }) => {
-            (wanted.map_or_else(default_name, str::to_owned), false, Vec::new())
+            let name = api.socket().and_then(|_| api.local_node_name());
+            (name.unwrap_or_else(|| wanted.map_or_else(default_name, str::to_owned)), false, Vec::new())
         }
         Err(failure @ Failure::Unreachable { .. }) => {
             return Err(unreachable_node(wanted, &failure.to_string()));
