@@ -123,8 +123,8 @@ pub struct SessionPublish {
     pub has_trusted_id: bool,
     /// Whether an operator is returning a dead letter to the queue that it came from.
     pub is_redrive: bool,
-    /// Whether an operator is moving or copying the message. A full queue refuses it under any `x-overflow`, and
-    /// neither drops nor dead-letters anything for it.
+    /// Whether an operator is moving, copying or replaying the message. A full queue refuses it under any `x-overflow`,
+    /// and neither drops nor dead-letters anything for it.
     pub is_move: bool,
     /// Whether the publisher set `mandatory`. Only the home node reads it, to reroute the message.
     pub is_mandatory: bool,

@@ -125,6 +125,16 @@ def test_a_move_stops_at_the_limit_of_its_target(vhost, limits):
     assert (payloads(source.browse()), dead.ready()) == (numbered(600)[2:], 0)
 
 
+def test_a_replay_of_unshipped_messages_pushes_nothing_out(vhost):
+    target = vhost.declare("target", max_length=2)
+    target.publish("resident")
+    saved = {"vhost": vhost.name, "queue": "target", "exchange": "", "routing_key": "target"}
+    saved |= {"properties_base64": "AAA=", "payload_encoding": "string"}
+    result = vhost.api("POST", "/standby/replay", {"messages": [saved | {"payload": body} for body in "ab"]})
+    assert [failure["index"] for failure in result["failed"]] == [1]
+    assert target.drain() == ["resident", "a"]
+
+
 def test_dead_letters_return_by_their_original_queue_and_up_to_its_limit(vhost):
     dead = vhost.declare("dead")
     dead_letters = {"dead_letter_exchange": "", "dead_letter_routing_key": "dead"}

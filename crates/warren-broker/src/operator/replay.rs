@@ -110,8 +110,9 @@ impl Operator {
         }
         let delay_ms = due_at.map_or(0, |due| due.0.saturating_sub(clock::now().0));
         let delay_ms = u32::try_from(delay_ms).unwrap_or(u32::MAX);
+        let queues = vec![spec.id];
         let publish =
-            SessionPublish { queues: vec![spec.id], message, delay_ms, ..SessionPublish::default() };
+            SessionPublish { queues, message, delay_ms, is_move: true, ..SessionPublish::default() };
         Ok((spec, publish))
     }
 }
