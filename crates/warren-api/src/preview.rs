@@ -26,7 +26,8 @@ objects! {
         pub queue_count: u64,
         /// The affected queues, grouped by their change. At most 100 groups are listed.
         pub groups: Vec<PreviewGroup>,
-        /// Whether the change has losses, such as messages or history entries. It is also true if a leader did not
+        /// Whether the change removes data or access, or may do so. A lost safeguard, such as a dead letter exchange, is
+        /// only listed in `losses`. It is also true if a leader did not
         /// report the counts of a queue that is at risk.
         pub removes_data: bool,
         /// Number of messages that are known to be removed. For a limit in bytes, it is an estimate.

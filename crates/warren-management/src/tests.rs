@@ -7,6 +7,7 @@ mod definitions;
 mod health;
 mod history;
 mod pages;
+mod plans;
 mod references;
 mod routes;
 mod settings;

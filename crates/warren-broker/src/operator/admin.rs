@@ -66,9 +66,9 @@ pub use self::messages::{
 };
 pub use self::partial::Partial;
 pub use self::preview::{
-    Action, ChangedQueues, Command, Effects, Explanation, Loss, PolicyChange, Preview, Risk, SettingChange,
-    SettingSource, SettingValue, SourcedValue, UnappliedPolicy, binding_command, exchange_command,
-    queue_command,
+    Action, ChangedQueues, Command, Effects, Explanation, FederationEnd, Loss, PolicyChange, Preview, Risk,
+    SettingChange, SettingSource, SettingValue, SkipCause, SourcedValue, UnappliedPolicy, binding_command,
+    exchange_command, queue_command,
 };
 pub use self::replay::ReplayMessage;
 pub use self::settings::{

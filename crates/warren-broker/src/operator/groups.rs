@@ -43,6 +43,12 @@ impl Operator {
         })
     }
 
+    /// Returns the settings that are in effect for a queue.
+    pub fn effective_settings(&self, vhost: &str, queue: &str) -> Option<warren_types::QueueSettings> {
+        let catalogue = self.broker.catalogue().read();
+        Some(catalogue.queue_settings(catalogue.queue(vhost, queue)?))
+    }
+
     /// Executes a command once. A purge may need several commands, so use [`Self::purge_group`] for that.
     pub fn control_queue<'a>(
         &'a self,

@@ -1,12 +1,13 @@
-//! Finds the exchanges whose federation policy is displaced by a policy without upstreams.
+//! Finds the exchanges that lose federation links because of a change of policies.
 
 use std::sync::Arc;
 
+use crate::arguments::format_value;
 use crate::policy::EffectivePolicy;
 use crate::setting_values::FEDERATION_KEYS;
 use crate::state::Catalogue;
 
-/// An exchange that no longer receives its upstreams' messages, although its federation policy still exists.
+/// An exchange that no longer receives the messages of its upstreams, or of some of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostFederation {
     /// The virtual host.
@@ -15,8 +16,21 @@ pub struct LostFederation {
     pub exchange: Arc<str>,
     /// The policy that federated it.
     pub policy: String,
-    /// The policy that applies instead.
-    pub successor: String,
+    /// Why the links end.
+    pub cause: FederationEnd,
+}
+
+/// The way in which a policy stops federating an exchange.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FederationEnd {
+    /// The policy is deleted.
+    Deleted,
+    /// This policy applies instead.
+    Displaced(String),
+    /// The policy no longer matches the exchange, or no longer has an upstream.
+    Changed,
+    /// The exchange is still federated, but its upstreams are selected differently.
+    OtherUpstreams,
 }
 
 pub(super) fn lost_federations(before: &Catalogue, after: &Catalogue) -> Vec<LostFederation> {
@@ -34,21 +48,24 @@ pub(super) fn lost_federations(before: &Catalogue, after: &Catalogue) -> Vec<Los
         for name in old.exchanges.keys().filter(|name| !name.is_empty() && new.exchanges.contains_key(*name))
         {
             let (was, is) = (old.policies.for_exchange(name), new.policies.for_exchange(name));
-            if let (Some(policy), Some(successor)) = (was.policy, is.policy)
-                && federates(&was)
-                && !federates(&is)
-                && policy != successor
-                && new.policies.get(false, policy).is_some()
-            {
-                let (vhost, exchange) = (Arc::clone(vhost), Arc::clone(name));
-                lost.push(LostFederation {
-                    vhost,
-                    exchange,
-                    policy: policy.to_owned(),
-                    successor: successor.to_owned(),
-                });
-            }
+            let Some(policy) = was.policy.filter(|_| federates(&was)) else { continue };
+            let cause = match is.policy {
+                _ if keeps_upstreams(&was, &is) => continue,
+                _ if federates(&is) => FederationEnd::OtherUpstreams,
+                _ if new.policies.get(false, policy).is_none() => FederationEnd::Deleted,
+                Some(successor) if successor != policy => FederationEnd::Displaced(successor.to_owned()),
+                Some(_) | None => FederationEnd::Changed,
+            };
+            let (vhost, exchange) = (Arc::clone(vhost), Arc::clone(name));
+            lost.push(LostFederation { vhost, exchange, policy: policy.to_owned(), cause });
         }
     }
     lost
+}
+
+fn keeps_upstreams(was: &EffectivePolicy<'_>, is: &EffectivePolicy<'_>) -> bool {
+    let value =
+        |policy: &EffectivePolicy<'_>, key: &str| policy.definition.inner().get(key).map(format_value);
+    value(is, "federation-upstream-set").as_deref() == Some("all")
+        || FEDERATION_KEYS.into_iter().all(|key| value(was, key) == value(is, key))
 }

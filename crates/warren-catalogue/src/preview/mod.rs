@@ -19,7 +19,7 @@ pub use self::alternates::LostAlternate;
 pub use self::candidates::Action;
 use self::candidates::{Candidate, Candidates};
 pub use self::change::{Change, PolicyChange, SettingChange};
-pub use self::federation::LostFederation;
+pub use self::federation::{FederationEnd, LostFederation};
 pub use self::loss::{Backlogs, Loss, expired_entries_request};
 pub use self::risk::Risk;
 use crate::policy::{SkipCause, SkippedPolicy};
@@ -35,7 +35,7 @@ pub struct Preview {
     pub unapplied: Vec<UnappliedPolicy>,
     /// The exchanges that lose their alternate exchange.
     pub lost_alternates: Vec<LostAlternate>,
-    /// The exchanges whose federation policy is displaced.
+    /// The exchanges that lose federation links.
     pub lost_federations: Vec<LostFederation>,
 }
 

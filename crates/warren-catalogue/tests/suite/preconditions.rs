@@ -1,7 +1,7 @@
 //! Commands that are applied after the facts that they were based on have changed.
 
 use warren_catalogue::{Catalogue, Duty, LOG_FORMAT, NodeRecord, ParameterRecord, Precondition, ShardRecord};
-use warren_proto::catalogue::{Command, NodeUp};
+use warren_proto::catalogue::{Command, NodeUp, Subject};
 use warren_types::{NodeId, QueueId, ShardId};
 
 use crate::world::*;
@@ -40,6 +40,14 @@ fn decisions(catalogue: &Catalogue) -> Vec<(Vec<Precondition>, Command, Command)
     let restart = || start(NODE.0, 2, LOG_FORMAT);
     let shard = catalogue.shard(ShardId(1)).unwrap();
     let prefer = |node| Command::SetShardReplicas(ShardRecord { preferred: NodeId(node), ..shard.clone() });
+    let pinned = |subject| vec![catalogue.same_definition(subject)];
+    let shovel = Subject::Parameter {
+        vhost: Some("/".to_owned()),
+        component: "shovel".to_owned(),
+        name: "s".to_owned(),
+    };
+    let create_new = Command::CreateVhost { name: "new".to_owned() };
+    let delete_guest = || Command::DeleteUser { name: "guest".to_owned() };
     vec![
         (catalogue.same_host(QUEUE), delete(), relocate()),
         (catalogue.same_host(QUEUE), delete(), restart()),
@@ -51,6 +59,11 @@ fn decisions(catalogue: &Catalogue) -> Vec<(Vec<Precondition>, Command, Command)
         ),
         (vec![Precondition::Placement(shard.clone())], prefer(2), prefer(3)),
         (vec![catalogue.same_parameters()], parameter(None), parameter(Some("/"))),
+        (pinned(Subject::queue("/", "t")), parameter(None), delete()),
+        (pinned(shovel), parameter(None), parameter(Some("/"))),
+        (pinned(Subject::Vhost("new".to_owned())), parameter(None), create_new),
+        (pinned(Subject::User("guest".to_owned())), parameter(None), delete_guest()),
+        (pinned(Subject::Permissions("guest".to_owned())), parameter(None), delete_guest()),
     ]
 }
 

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use warren_api::{AlterQueueRequest, AlterQueueResult, OldDeclaration, Table};
 use warren_types::dates::format_time;
 
-use super::api::{Failure, WriteMethod};
+use super::api::{Failure, WriteMethod, decode};
+use super::plan::{self, Consent};
 use super::preview::render;
 use super::queue_target::QueueTarget;
 use super::topology::parse_argument;
@@ -47,16 +48,20 @@ pub(super) fn alter(arguments: &AlterArguments) -> Result<(), Failure> {
         finish: Some(*finish),
     };
     let (api, path) = (target.connection.api()?, target.extension_path("alter"));
-    if *dry_run {
-        let preview_path = path.replacen("/api/warren/", "/api/warren/preview/", 1);
-        let response = api.request(WriteMethod::Post, &preview_path, &json!(request));
-        if let Err(Failure::NotFound { .. }) = response {
-            api.reject_missing(&target.own_path())?;
-        }
-        return target.connection.print(response?, |preview| render(&preview));
+    let (method, body) = (WriteMethod::Post, json!(request));
+    let preview = plan::preview(&api, method, &path, &body);
+    if let Err(Failure::NotFound { .. }) = preview {
+        api.reject_missing(&target.own_path())?;
     }
+    if *dry_run {
+        return target.connection.print(preview?, |preview| render(&preview));
+    }
+    // The result includes the plan, so it is printed here only if it is refused.
+    let preview = decode(preview?)?;
+    Consent::keeping_data_unless(*force).check(&preview)?;
+    // Release 0.4.0 has no tokens.
     let path = if *force { format!("{path}?force=true") } else { path };
-    let response = api.request(WriteMethod::Post, &path, &json!(request))?;
+    let response = api.request(method, &plan::with_token(&path, &preview), &body)?;
     target.connection.print(response, |result: AlterQueueResult| describe(&result))
 }
 

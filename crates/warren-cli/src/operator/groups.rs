@@ -85,6 +85,11 @@ pub(crate) struct LimitArguments {
     /// Remove all of the group's overrides.
     #[arg(long, group = "limits", conflicts_with_all = ["concurrency", "rate", "max_length"])]
     clear: bool,
+    /// Change the limits even if that removes messages.
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    dry_run: super::preview::DryRun,
     #[command(flatten)]
     target: GroupTarget,
 }
@@ -256,7 +261,7 @@ fn purge(target: &GroupTarget) -> Result<(), Failure> {
 }
 
 fn limit(arguments: &LimitArguments) -> Result<(), Failure> {
-    let LimitArguments { concurrency, rate, max_length, clear, target } = arguments;
+    let LimitArguments { concurrency, rate, max_length, clear, force, dry_run, target } = arguments;
     let (key_base64, api) = (target.key_base64()?, target.queue.connection.api()?);
     // The request replaces all of the group's overrides, so it must repeat those that stay unchanged.
     let group = if *clear { None } else { find(&api, &target.queue, &key_base64)? };
@@ -273,7 +278,8 @@ fn limit(arguments: &LimitArguments) -> Result<(), Failure> {
         rate: rate.map_or(current.rate, |limit| limit.0),
         max_length: max_length.map_or(current.max_length, |limit| limit.0),
     };
-    api.put(&target.queue.path("groups/limits"), &request)
+    let (path, consent) = (target.queue.path("groups/limits"), super::plan::Consent::from_force(*force));
+    dry_run.run(&target.queue.connection, (WriteMethod::Put, &path, &json!(request)), consent)
 }
 
 fn find(api: &Api, queue: &QueueTarget, key_base64: &str) -> Result<Option<Group>, Failure> {

@@ -177,6 +177,9 @@ pub(crate) enum Policies {
         /// Set an operator policy, which users cannot override.
         #[arg(long)]
         operator: bool,
+        /// Set the policy even if that removes messages, or a safeguard such as a dead letter exchange.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         dry_run: DryRun,
         #[command(flatten)]
@@ -191,6 +194,9 @@ pub(crate) enum Policies {
         /// Delete an operator policy.
         #[arg(long)]
         operator: bool,
+        /// Delete the policy even if another one then applies and removes messages.
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         dry_run: DryRun,
         #[command(flatten)]
@@ -320,6 +326,7 @@ pub(crate) fn policies(command: &Policies) -> Result<(), Failure> {
             priority,
             apply_to,
             operator,
+            force,
             dry_run,
             location,
             connection,
@@ -332,10 +339,17 @@ pub(crate) fn policies(command: &Policies) -> Result<(), Failure> {
                 priority: Some(*priority),
                 apply_to: Some(apply_to.clone()),
             };
-            dry_run.send(connection, WriteMethod::Put, &path(*operator, location, name), &json!(request))
+            let path = path(*operator, location, name);
+            dry_run.run(
+                connection,
+                (WriteMethod::Put, &path, &json!(request)),
+                super::plan::Consent::from_force(*force),
+            )
         }
-        Policies::Delete { name, operator, dry_run, location, connection } => {
-            dry_run.send(connection, WriteMethod::Delete, &path(*operator, location, name), &Value::Null)
+        Policies::Delete { name, operator, force, dry_run, location, connection } => {
+            let (path, consent) =
+                (path(*operator, location, name), super::plan::Consent::keeping_data_unless(*force));
+            dry_run.run(connection, (WriteMethod::Delete, &path, &Value::Null), consent)
         }
     }
 }

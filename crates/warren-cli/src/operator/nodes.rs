@@ -150,7 +150,11 @@ fn list_admitted(connection: &Connection) -> Result<(), Failure> {
 }
 
 fn change_admission(Host { host, connection }: &Host, method: WriteMethod) -> Result<(), Failure> {
-    connection.api()?.change(method, &format!("{ADMITTED_HOSTS}/{}", encode(host)), &json!({}))
+    let (api, path) = (connection.api()?, format!("{ADMITTED_HOSTS}/{}", encode(host)));
+    if method == WriteMethod::Delete {
+        return super::plan::run(&api, method, &path, &json!({}), super::plan::Consent::Requested).map(drop);
+    }
+    api.change(method, &path, &json!({}))
 }
 
 /// A change to a node's role in the cluster.

@@ -13,6 +13,8 @@ use super::plan_text::{render, render_warnings};
 pub(crate) enum Consent {
     /// The loss is the command's purpose, or the operator has passed `--force`.
     Requested,
+    /// The command removes settings on purpose, but a plan that removes data is refused.
+    KeepData,
     /// A plan with a loss is refused.
     NoLoss,
 }
@@ -20,6 +22,25 @@ pub(crate) enum Consent {
 impl Consent {
     pub(crate) fn from_force(force: bool) -> Self {
         if force { Self::Requested } else { Self::NoLoss }
+    }
+
+    /// Like [`Self::from_force`], for a command whose purpose is to remove settings.
+    pub(crate) fn keeping_data_unless(force: bool) -> Self {
+        if force { Self::Requested } else { Self::KeepData }
+    }
+
+    /// Prints a plan to stderr and fails, if it has a loss that this consent does not cover.
+    pub(crate) fn check(self, plan: &Preview) -> Result<(), Failure> {
+        let is_refused = match self {
+            Self::Requested => false,
+            Self::KeepData => plan.removes_data,
+            Self::NoLoss => plan.removes_data || !plan.losses.is_empty(),
+        };
+        if is_refused {
+            eprint!("{}", render(plan));
+            return Err(Failure::Failed("nothing was changed; to accept this, use --force".to_owned()));
+        }
+        Ok(())
     }
 }
 
@@ -56,13 +77,11 @@ pub(crate) fn approve(
         Err(Failure::NotFound { .. } | Failure::Refused { status: 405, .. }) => return Ok(Preview::default()),
         response => decode(response?)?,
     };
-    let is_refused = plan.removes_data && consent == Consent::NoLoss;
+    consent.check(&plan)?;
+    let has_effect = plan.queue_count > 0 || plan.selected_count > 0 || !plan.overwrites.is_empty();
     // Scripts get only the warnings.
-    let is_shown = is_refused || std::io::stderr().is_terminal();
+    let is_shown = has_effect && std::io::stderr().is_terminal();
     eprint!("{}", if is_shown { render(&plan) } else { render_warnings(&plan) });
-    if is_refused {
-        return Err(Failure::Failed("nothing was changed; to accept this, use --force".to_owned()));
-    }
     Ok(plan)
 }
 

@@ -19,6 +19,20 @@ pub(crate) struct DryRun {
 }
 
 impl DryRun {
+    /// Runs a request as a plan, or only prints that plan.
+    pub(super) fn run(
+        &self,
+        connection: &Connection,
+        (method, path, body): (WriteMethod, &str, &Value),
+        consent: plan::Consent,
+    ) -> Result<(), Failure> {
+        let api = connection.api()?;
+        if self.dry_run {
+            return connection.print(plan::preview(&api, method, path, body)?, |preview| render(&preview));
+        }
+        plan::run(&api, method, path, body, consent).map(drop)
+    }
+
     /// Sends a request that changes definitions, or only prints its preview.
     pub(super) fn send(
         &self,

@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use serde_json::json;
+use serde_json::{Value, json};
 use warren_api::UpgradeStatus;
 
 use super::Connection;
-use super::api::{Api, Failure};
+use super::api::{Api, Failure, WriteMethod};
+use super::plan::{self, Consent};
 
 const STATUS_PATH: &str = "/api/warren/upgrade";
 const HOLD_PATH: &str = "/api/warren/upgrade/hold";
@@ -37,7 +38,7 @@ pub(crate) fn upgrade(command: &Upgrade) -> Result<(), Failure> {
 }
 
 fn finalize(api: &Api, timeout: Duration) -> Result<(), Failure> {
-    api.delete(HOLD_PATH)?;
+    plan::run(api, WriteMethod::Delete, HOLD_PATH, &Value::Null, Consent::Requested)?;
     let started = Instant::now();
     loop {
         let status: UpgradeStatus = api.get_as(STATUS_PATH)?;

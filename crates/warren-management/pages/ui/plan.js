@@ -43,15 +43,16 @@ export const withPlan = (path, { plan }) => `${path}${path.includes("?") ? "&" :
 export function openPlanDialog(options) {
   const { request, danger = false, requested = danger, isReady = () => true, run = (execute) => execute() } = options;
   const live = new LivePlan();
+  const hasLoss = () => Boolean(live.preview?.removes_data || live.preview?.losses?.length);
   return openDialog({
     ...options,
     summary: (values, refresh) => html`${options.progress?.(refresh) ?? live.show(() => request(values), refresh)}
-      ${live.preview?.removes_data && !requested ? html`<label class="check"><input type="checkbox" name="force" required /> Accept the loss of data</label>` : nothing}`,
+      ${hasLoss() && !requested ? html`<label class="check"><input type="checkbox" name="force" required /> Accept the loss of data</label>` : nothing}`,
     isReady: () => !live.isLoading && isReady(),
-    ignoresEnter: () => live.preview?.removes_data === true,
+    ignoresEnter: hasLoss,
     run: async (values) => {
       const [current, preview] = [request(values), live.preview];
-      if (!current) throw new Error("Complete the form first.");
+      if (!current) throw new Error("There is nothing to submit yet.");
       if (!preview) throw live.retry();
       const execute = ([method, path, body, headers] = current) => send(method, withPlan(path, preview), body, headers);
       try {
@@ -73,7 +74,7 @@ export function renderPlan({ selected_count = 0, selected = [], selected_descrip
    * @param {string} title
    * @param {string[]} sentences */
   const list = (severity, title, sentences) => (sentences.length ? html`<div class="warnings">${notice(severity, title, sentences.map((sentence) => html`<span>${escapeInvisible(sentence)}</span>`))}</div>` : nothing);
-  return html`<section class="preview" aria-label="Plan">
+  return html`<section class="preview" aria-label="Plan and effect on queues">
     ${selected_description ? html`<p class="selected" role="status"><b>${count(selected_count)}</b> ${escapeInvisible(selected_description)}</p>` : nothing}
     ${!selected_description && (selected_count || selected.length) ? html`<p class="selected"><b>${count(selected_count)} selected</b>${selected.length ? `: ${names(selected, selected_count, selected.length)}` : ""}</p>` : nothing}
     ${removes_data && !losses.length ? list("bad", "Data can be lost", others) : [list("bad", "Data can be lost", losses), list("warn", "Check before you continue", others)]}

@@ -2,15 +2,13 @@
 // The dialog that alters a queue, and the list of its old declarations.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { send } from "../core/api.js";
 import { ARGUMENTS } from "../core/arguments.js";
 import { time } from "../core/format.js";
 import { stringify } from "../core/json.js";
 import { path } from "../core/route.js";
-import { openDialog } from "../ui/dialog.js";
 import { card, pairs } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { formatTable, parseTable, tableField } from "./create.js";
-import { LivePreview } from "./preview.js";
 
 /** @typedef {import("../app.js").Context} Context */
 
@@ -20,13 +18,16 @@ const alterPath = ({ vhost, name }) => `${path("warren", "queues", vhost, name)}
 /** @param {Record<string, unknown>} table */
 const withoutType = (table) => Object.fromEntries(Object.entries(table).filter(([name]) => name !== "x-queue-type"));
 
-/** Returns the request that turns the `current` arguments into the form's.
- * @param {Record<string, unknown>} current
- * @param {import("../ui/dialog.js").Values} values */
-function alteration(current, { type, arguments: lines = "" }) {
-  const wanted = parseTable(lines);
+/** Returns the request for what the user has changed in the form, so that it reverts no other user's change.
+ * @param {any} queue
+ * @param {import("../ui/dialog.js").Values} values
+ * @returns {import("../ui/plan.js").Request | null} */
+function alteration(queue, { type, arguments: lines = "" }) {
+  const [current, wanted] = [withoutType(queue.arguments), parseTable(lines)];
   const changed = Object.entries(wanted).filter(([name, value]) => !Object.hasOwn(current, name) || stringify(current[name]) !== stringify(value));
-  return { type, set: Object.fromEntries(changed), unset: Object.keys(current).filter((name) => !Object.hasOwn(wanted, name)) };
+  const unset = Object.keys(current).filter((name) => !Object.hasOwn(wanted, name));
+  if (type === queue.type && !changed.length && !unset.length) return null;
+  return ["POST", alterPath(queue), { ...(type === queue.type ? {} : { type }), set: Object.fromEntries(changed), unset }];
 }
 
 /** @param {Context} context
@@ -35,31 +36,17 @@ async function alterQueue(context, queue) {
   const current = withoutType(queue.arguments);
   const canConvert = queue.type !== "stream" && queue.durable && !queue.auto_delete;
   const alterable = ARGUMENTS.filter(({ argument, key }) => argument && key);
-  const effect = new LivePreview();
-  /** @param {import("../ui/dialog.js").Values} values
-   * @returns {import("./preview.js").Request | null} */
-  const previewed = (values) => {
-    try {
-      return values.type ? ["POST", `${path("queues", queue.vhost, queue.name)}/alter`, alteration(current, values)] : null;
-    } catch {
-      // Submitting the form reports the invalid value.
-      return null;
-    }
-  };
-  const succeeded = await openDialog({
+  const succeeded = await openPlanDialog({
     title: `Alter queue ${queue.name}`,
-    body: (values, refresh) => html`
+    body: html`
       <p>The queue keeps its messages, bindings and consumers. Clients can use the current declaration until you retire it.</p>
       ${canConvert
         ? html`<label>Type <select name="type">${["classic", "quorum"].map((type) => html`<option ?selected=${type === queue.type}>${type}</option>`)}</select></label>`
         : html`<input type="hidden" name="type" value=${queue.type} />`}
       ${tableField("Arguments", "arguments", alterable.map(({ argument, help }) => [argument.replace(/^x-/, ""), help]), "x-", formatTable(current))}
-      ${effect.show(previewed(values), refresh)}
-      ${effect.removesData ? html`<label class="check"><input type="checkbox" name="force" required /> Accept the loss of data</label>` : nothing}
     `,
     action: "Alter queue",
-    isReady: effect.isReady,
-    run: (values) => send("POST", `${alterPath(queue)}${values.force ? "?force=true" : ""}`, alteration(current, values)),
+    request: (values) => alteration(queue, values),
     done: "Queue altered",
   });
   if (succeeded) context.reload();
@@ -74,12 +61,12 @@ const declarationTable = (declarations) => html`<table class="plain">
 /** @param {Context} context
  * @param {any} queue */
 async function retire(context, queue) {
-  const succeeded = await openDialog({
+  const succeeded = await openPlanDialog({
     title: `Retire the old declarations of ${queue.name}?`,
     body: html`<p>A client that still uses one of them gets 406 PRECONDITION_FAILED at its next declaration.</p>`,
     action: "Retire",
     danger: true,
-    run: () => send("POST", alterPath(queue), { finish: true }),
+    request: () => ["POST", alterPath(queue), { finish: true }],
     done: "Old declarations retired",
   });
   if (succeeded) context.reload();

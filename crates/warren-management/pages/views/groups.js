@@ -8,6 +8,7 @@ import { historyTtl, purgeInBatches } from "../core/history.js";
 import { notify, openDialog, reportResult } from "../ui/dialog.js";
 import { openJobDialog } from "../ui/job.js";
 import { badge, empty, facts, loaded, state } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { searchField, table } from "../ui/table.js";
 
 /** @typedef {import("../app.js").Context} Context */
@@ -206,7 +207,7 @@ export class Groups {
     const field = (name, label, min) =>
       html`<label>${label} <input name=${name} type="number" min=${min} step=${name === "rate" ? "any" : "1"} placeholder="the queue's limit" value=${String(group?.overrides[name] ?? "")} /></label>`;
     const number = (text = "") => (text === "" ? null : Number(text));
-    const succeeded = await openDialog({
+    const succeeded = await openPlanDialog({
       title: "Override a group's limits",
       body: html`${group ? html`<p class="effect">${keyLabel(group)}</p>` : keyField}
         ${field("concurrency", "Concurrency (unacknowledged messages; 0 is unlimited)", "0")}
@@ -214,8 +215,8 @@ export class Groups {
         ${field("max_length", "Max length (ready messages)", "0")}
         <p class="note">These values replace the group's overrides. Leave a field empty to use the queue's limit. Messages stay in strict order only with a concurrency of 1.</p>`,
       action: "Save",
-      run: ({ key, concurrency, rate, max_length }) =>
-        send("PUT", `${this.#path}/limits`, { ...(group ? { key_base64: group.key_base64 } : { key }), concurrency: number(concurrency), rate: number(rate), max_length: number(max_length) }),
+      request: ({ key, concurrency, rate, max_length }) =>
+        group || key ? ["PUT", `${this.#path}/limits`, { ...(group ? { key_base64: group.key_base64 } : { key }), concurrency: number(concurrency), rate: number(rate), max_length: number(max_length) }] : null,
       done: "Limits saved",
     });
     if (succeeded) this.#context.reload();

@@ -2,17 +2,16 @@
 // Policies and operator policies, with a preview of their effect.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { get, send } from "../core/api.js";
+import { get } from "../core/api.js";
 import { ARGUMENTS } from "../core/arguments.js";
 import { formatValue } from "../core/format.js";
 import { parseNumber } from "../core/json.js";
 import { path } from "../core/route.js";
-import { openDialog } from "../ui/dialog.js";
 import { card, empty, head, loaded } from "../ui/parts.js";
+import { openPlanDialog } from "../ui/plan.js";
 import { sortRows, searchField, table } from "../ui/table.js";
 import { formatTable, tableField, parseTable, vhostField } from "./create.js";
 import { PatternPreview } from "./matches.js";
-import { LivePreview } from "./preview.js";
 
 /** @typedef {{ name: string, vhost: string, pattern: string, "apply-to": string, priority: number, definition: Record<string, unknown> }} Policy */
 
@@ -46,21 +45,11 @@ export function policies(context) {
   const edit = async (isOperatorPolicy, all, policy) => {
     const [vhosts, preview] = [await get("/vhosts?columns=name"), new PatternPreview()];
     const kind = isOperatorPolicy ? "operator-policies" : "policies";
-    const effect = new LivePreview();
     /** @param {import("../ui/dialog.js").Values} values
-     * @returns {import("./preview.js").Request} */
+     * @returns {import("../ui/plan.js").Request} */
     const request = ({ vhost = "/", name = "", pattern, apply, priority, definition = "" }) =>
       ["PUT", path(kind, vhost, policy?.name ?? name), { pattern, "apply-to": apply, priority: parseNumber(priority), definition: parseTable(definition) }];
-    /** @param {import("../ui/dialog.js").Values} values */
-    const completeRequest = (values) => {
-      try {
-        return (policy || values.name) && values.pattern && values.definition ? request(values) : null;
-      } catch {
-        // Submitting the form reports the invalid value.
-        return null;
-      }
-    };
-    const succeeded = await openDialog({
+    const succeeded = await openPlanDialog({
       title: policy ? `Edit ${policy.name}` : isOperatorPolicy ? "Add an operator policy" : "Add a policy",
       body: (values, refresh) => {
         const draft = /** @type {Policy} */ ({ vhost: values.vhost ?? "/", name: policy?.name ?? values.name ?? "", "apply-to": values.apply ?? "all", pattern: values.pattern ?? "", priority: Number(values.priority ?? 0), definition: {} });
@@ -77,12 +66,10 @@ export function policies(context) {
           </div>
           ${tableField("Definition", "definition", ARGUMENTS.filter(({ key, operator }) => key && (operator || !isOperatorPolicy)).map(({ key = "", help }) => [key, help]), "", formatTable(policy?.definition ?? {}))}
           ${others.length ? html`<p class="effect">Only the matching policy with the highest priority applies. ${higher.length ? html`Policies with a higher priority: <b>${higher.map(({ name }) => name).join(", ")}</b>.` : html`This policy takes precedence over ${others.map(({ name }) => name).join(", ")}${others.some((item) => item.priority === draft.priority) ? ", except possibly where priorities are equal" : ""}.`}</p>` : nothing}
-          ${effect.show(completeRequest(values), refresh)}
         `;
       },
       action: policy ? "Save" : "Add policy",
-      isReady: effect.isReady,
-      run: (values) => send(...request(values)),
+      request: (values) => ((policy || values.name) && values.pattern && values.definition ? request(values) : null),
       done: "Policy saved",
     });
     if (succeeded) context.reload();
@@ -90,15 +77,14 @@ export function policies(context) {
   /** @param {boolean} isOperatorPolicy
    * @param {Policy} policy */
   const remove = async (isOperatorPolicy, { vhost, name }) => {
-    const effect = new LivePreview();
-    const request = /** @type {import("./preview.js").Request} */ (["DELETE", path(isOperatorPolicy ? "operator-policies" : "policies", vhost, name)]);
-    const succeeded = await openDialog({
+    const succeeded = await openPlanDialog({
       title: `Delete policy ${name}?`,
-      body: (_, refresh) => html`<p>Its settings stop applying immediately.</p>${effect.show(request, refresh)}`,
+      body: html`<p>Its settings stop applying immediately.</p>`,
       action: "Delete",
       danger: true,
-      isReady: effect.isReady,
-      run: () => send(...request),
+      // The user asks to delete settings, not messages.
+      requested: false,
+      request: () => ["DELETE", path(isOperatorPolicy ? "operator-policies" : "policies", vhost, name)],
       done: "Policy deleted",
     });
     if (succeeded) context.reload();

@@ -139,7 +139,7 @@ impl ApiRequest<'_> {
         Err(ApiError::PlanChanged(Box::new(current.preview)))
     }
 
-    /// Like [`Self::planned`], for RabbitMQ's routes. A request without a token does not wait for a plan.
+    /// Like [`Self::planned`], for a change that needs nothing from its plan. Without a token, it does not wait for one.
     pub(crate) async fn planned_if_asked<P>(
         &self,
         plan: impl Fn() -> P,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use warren_api::{Policy, SettingChange, policy_kind};
-use warren_broker::admin::{Command, PolicyInfo, Resource, Subject};
+use warren_broker::admin::{Command, PolicyInfo, Resource};
 use warren_broker::interfaces::links::validate_policy;
 
 use super::{ApiRequest, check_name, created};
@@ -53,8 +53,7 @@ impl ApiRequest<'_> {
         let (change, command) = (&format!("set {} '{name}'", policy_kind(operator)), &command);
         let new = &describe_policy(&policy);
         let plan = || async move {
-            let mut plan =
-                self.plan_commands([Subject::Policies(vhost.to_owned())], vec![command.clone()]).await?;
+            let mut plan = self.plan_policy_change(vhost, command.clone()).await?;
             let policies = self.admin.policies(Some(vhost), operator);
             if let Some(old) = policies.iter().find(|policy| policy.name == name) {
                 let changes = differences(&describe_policy(old), new);
@@ -81,7 +80,7 @@ impl ApiRequest<'_> {
         self.refuse_dry_run()?;
         let command = &self.policy_deletion(vhost, name, operator)?;
         let change = &format!("delete {} '{name}'", policy_kind(operator));
-        let plan = || self.plan_commands([Subject::Policies(vhost.to_owned())], vec![command.clone()]);
+        let plan = || self.plan_policy_change(vhost, command.clone());
         let delete = async {
             self.admin.delete_policy(vhost, name, operator).await?;
             Ok(Reply::NoContent)

@@ -1,6 +1,7 @@
 //! Pairs clusters, promotes a standby and compares it with its primary. RabbitMQ has no such routes.
 
 mod long_calls;
+mod plans;
 mod unshipped;
 
 use std::time::Duration;
@@ -67,15 +68,23 @@ impl ApiRequest<'_> {
 
     pub(crate) async fn standby_fence(&self) -> Result<Reply, ApiError> {
         self.body.deny_unknown_keys(&["token"])?;
-        self.admin.standby_fence(self.token()?).await.map_err(refusal)?;
-        Ok(Reply::NoContent)
+        let token = self.token()?;
+        let fence = async {
+            self.admin.standby_fence(token).await.map_err(refusal)?;
+            Ok(Reply::NoContent)
+        };
+        self.planned_if_asked(|| self.plan_fencing(), fence).await
     }
 
     pub(crate) async fn standby_follow(&self) -> Result<Reply, ApiError> {
         self.body.deny_unknown_keys(&["token"])?;
-        self.admin.standby_follow(self.token()?).await.map_err(refusal)?;
-        self.audit_peer("primary").await;
-        Ok(Reply::NoContent)
+        let token = self.token()?;
+        let follow = async {
+            self.admin.standby_follow(token).await.map_err(refusal)?;
+            self.audit_peer("primary").await;
+            Ok(Reply::NoContent)
+        };
+        self.planned_if_asked(|| self.plan_following(), follow).await
     }
 
     pub(crate) async fn standby_promote(&self) -> Result<Reply, ApiError> {
@@ -88,7 +97,15 @@ impl ApiRequest<'_> {
             self.admin.standby_promote(promotion).await.map_err(refusal)?;
             self.details.add(format!("{name} to epoch {}", self.admin.standby_role().1));
             self.wait_until_serving().await?;
-            Ok(to_value(&describe_status(self.admin.standby_status().await)))
+            self.standby_status().await
+        };
+        let planned = self.planned_if_asked(|| self.plan_promotion(promotion), promote);
+        if self.is_preview() {
+            return planned.await;
+        }
+        // A retry collects the result without a new plan, which the promotion itself has changed.
+        let promote = async {
+            Ok(if let Reply::Document(status) = planned.await? { status } else { serde_json::Value::Null })
         };
         self.long_calls.run(name, self.body.text("request_id")?, promote).await.map(Reply::Document)
     }
@@ -96,11 +113,14 @@ impl ApiRequest<'_> {
     pub(crate) async fn standby_abort(&self) -> Result<Reply, ApiError> {
         self.body.deny_unknown_keys(&["force"])?;
         let force = self.body.boolean("force", false)?;
-        self.admin.standby_abort(force).await.map_err(refusal)?;
-        if force {
-            self.details.add("forced".to_owned());
-        }
-        Ok(Reply::NoContent)
+        let abort = async {
+            self.admin.standby_abort(force).await.map_err(refusal)?;
+            if force {
+                self.details.add("forced".to_owned());
+            }
+            Ok(Reply::NoContent)
+        };
+        self.planned_if_asked(|| self.plan_abort(force), abort).await
     }
 
     pub(crate) async fn standby_release(&self) -> Result<Reply, ApiError> {
@@ -126,8 +146,11 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn standby_remove(&self) -> Result<Reply, ApiError> {
-        self.admin.standby_remove().await.map_err(refusal)?;
-        Ok(Reply::NoContent)
+        let remove = async {
+            self.admin.standby_remove().await.map_err(refusal)?;
+            Ok(Reply::NoContent)
+        };
+        self.planned_if_asked(|| self.plan_standby_removal(), remove).await
     }
 
     /// Waits until every node that responds accepts clients.

@@ -1,9 +1,9 @@
 //! Shows what a change would do to queues, and explains a queue's settings.
 
 pub use warren_catalogue::preview::{
-    Action, ChangedQueues, Loss, PolicyChange, Preview, Risk, SettingChange, UnappliedPolicy,
+    Action, ChangedQueues, FederationEnd, Loss, PolicyChange, Preview, Risk, SettingChange, UnappliedPolicy,
 };
-pub use warren_catalogue::{Explanation, SettingSource, SettingValue, SourcedValue};
+pub use warren_catalogue::{Explanation, SettingSource, SettingValue, SkipCause, SourcedValue};
 pub use warren_proto::catalogue::Command;
 use warren_proto::catalogue::DeclareQueue;
 use warren_types::{FieldTable, NodeId};

@@ -14,6 +14,7 @@ use super::unshipped::{self, MessageFile};
 use super::{PATH, PROGRESS_INTERVAL, Pairing, Rejoin};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, WriteMethod, decode};
+use crate::operator::plan::{self, Consent};
 use crate::operator::{Connection, pluralize, read_text};
 
 const PASSWORD_VARIABLE: &str = "WARREN_PRIMARY_PASSWORD";
@@ -68,7 +69,7 @@ pub(super) fn rejoin(Rejoin { file, pairing }: &Rejoin) -> Result<(), Failure> {
 pub(super) fn remove(connection: &Connection) -> Result<(), Failure> {
     let api = connection.api()?;
     let before: StandbyStatus = api.get_as(PATH)?;
-    api.delete(PATH)?;
+    plan::run(&api, WriteMethod::Delete, PATH, &Value::Null, Consent::Requested)?;
     connection.print(retry(|| api.get(PATH))?, |_: Value| {
         format!("Removed the standby at {}.\n", peer_addresses(&before))
     })
@@ -120,8 +121,9 @@ impl<'a> Clusters<'a> {
     }
 
     fn send(&self, step: &str, acceptance: &StandbyToken, hint: &'static str) -> Result<(), Failure> {
-        let sent = self.standby.change(WriteMethod::Post, &format!("{PATH}/{step}"), &json!(acceptance));
-        sent.map_err(|failure| failure.with_hint(hint))
+        let (path, body) = (format!("{PATH}/{step}"), json!(acceptance));
+        let sent = plan::run(&self.standby, WriteMethod::Post, &path, &body, Consent::Requested);
+        sent.map(drop).map_err(|failure| failure.with_hint(hint))
     }
 
     /// Fences the former primary and saves its unshipped messages. Returns the file's path and their number.

@@ -10,6 +10,7 @@ use super::status::last_cut;
 use super::{PATH, Promote};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, WriteMethod, decode};
+use crate::operator::plan::{self, Consent};
 
 /// How long to wait for the former primary to become the standby. The promotion is complete without it.
 const SWAP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +31,10 @@ pub(super) fn promote(Promote { force, connection, .. }: &Promote) -> Result<(),
         Ok(status) => format!("the promotion is in the stage {}", escaped(&status.stage)),
         Err(_) => "the promotion is still running".to_owned(),
     };
-    let promoted = long_call::post(&api, &format!("{PATH}/promote"), &json!(request), progress)
+    let (path, body) = (format!("{PATH}/promote"), json!(request));
+    // A failover must not wait for a preview that fails.
+    let plan = plan::approve(&api, WriteMethod::Post, &path, &body, Consent::Requested).unwrap_or_default();
+    let promoted = long_call::post(&api, &plan::with_token(&path, &plan), &body, progress)
         .or_else(|failure| recover(&api, &before, failure))?;
     if *force {
         return connection.print(promoted, |status: StandbyStatus| {
@@ -97,11 +101,8 @@ fn wait_for_swap(api: &Api, mut response: Value) -> Result<Value, Failure> {
 
 pub(super) fn abort(Promote { force, connection, .. }: &Promote) -> Result<(), Failure> {
     let api = connection.api()?;
-    api.change(
-        WriteMethod::Post,
-        &format!("{PATH}/abort"),
-        &json!(StandbyAbortRequest { force: Some(*force) }),
-    )?;
+    let body = json!(StandbyAbortRequest { force: Some(*force) });
+    plan::run(&api, WriteMethod::Post, &format!("{PATH}/abort"), &body, Consent::Requested)?;
     connection.print(retry(|| api.get(PATH))?, |status: StandbyStatus| {
         let outcome = match status.role.as_str() {
             "standby" => "The primary serves again as soon as this standby reaches it.",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use warren_api::UpgradeStatus;
-use warren_broker::admin::{LOG_FORMAT, ParameterRecord, Role, UPGRADE_HOLD};
+use warren_broker::admin::{LOG_FORMAT, ParameterRecord, Role, Subject, UPGRADE_HOLD};
 use warren_types::log_format::MINIMUM_LOG_FORMAT;
 
 use crate::api::ApiRequest;
@@ -63,7 +63,20 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn finalize_upgrade(&self) -> Result<Reply, ApiError> {
-        self.admin.clear_parameter(None, "", UPGRADE_HOLD).await?;
-        Ok(Reply::NoContent)
+        let plan = || async move {
+            let hold =
+                Subject::Parameter { vhost: None, component: String::new(), name: UPGRADE_HOLD.to_owned() };
+            let mut plan = self.plan([hold]).await?;
+            let enabled = self.admin.log_formats().enabled;
+            if enabled < LOG_FORMAT && self.admin.global_parameter(UPGRADE_HOLD).is_some() {
+                plan.lose(format!("once log format {LOG_FORMAT} is enabled, the cluster cannot return to a release without it"));
+            }
+            Ok(plan)
+        };
+        let finalize = async {
+            self.admin.clear_parameter(None, "", UPGRADE_HOLD).await?;
+            Ok(Reply::NoContent)
+        };
+        self.planned_if_asked(plan, finalize).await
     }
 }

@@ -110,8 +110,24 @@ impl ApiRequest<'_> {
     /// Ends the migration.
     pub(crate) async fn end_migration(&self) -> Result<Reply, ApiError> {
         self.caller.require_administrator()?;
-        self.links.migrate(self.admin, MigrationChange::End).await?;
-        Ok(Reply::NoContent)
+        let plan = || async move {
+            let mut plan = self.plan([]).await?;
+            let migration = self.links.migration(self.admin, &[], false).ok_or(ApiError::ObjectNotFound)?;
+            let queues = migration
+                .queues
+                .iter()
+                .map(|queue| format!("queue '{}' in vhost '{}'", queue.name, queue.vhost));
+            let queues: Vec<String> = queues.collect();
+            plan.depend_on(&queues);
+            plan.select(queues);
+            plan.lose("the links to the old broker stop, and the messages that it still has stay there");
+            Ok(plan)
+        };
+        let end = async {
+            self.links.migrate(self.admin, MigrationChange::End).await?;
+            Ok(Reply::NoContent)
+        };
+        self.planned_if_asked(plan, end).await
     }
 }
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use serde_json::Value;
 use warren_api::{list_names, policy_kind};
 use warren_broker::admin::{
-    ChangedQueues, Effects, Loss, PolicyChange, Risk, SettingChange, SettingValue, UnappliedPolicy,
+    ChangedQueues, Effects, FederationEnd, Loss, PolicyChange, Risk, SettingChange, SettingValue, SkipCause,
+    UnappliedPolicy,
 };
 use warren_types::QueueSpec;
 
@@ -18,10 +19,13 @@ const NAMES_MAX: usize = 3;
 /// The kinds of warning that follow the losses, most serious first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
+    LostSetting,
     LostAlternate,
     LostFederation,
     LostPolicy,
     StoppedHistory,
+    /// The policy applies to no queue, because their type lacks one of its keys.
+    UnsupportedPolicy,
     UnappliedPolicy,
 }
 
@@ -30,39 +34,7 @@ enum Kind {
 struct Warnings<'a>(BTreeMap<(Kind, &'a str, String), Vec<&'a str>>);
 
 pub(super) fn warnings(effects: &Effects) -> Vec<String> {
-    let mut all = Warnings::default();
-    for ChangedQueues { vhost, change, queues } in &effects.preview.changes {
-        // A switch of policies that changes no setting is harmless.
-        let policies = change.policies.iter().filter(|_| !change.settings.is_empty());
-        for text in policies.filter_map(|policy| lost_policy(policy, &change.settings)) {
-            all.add(Kind::LostPolicy, vhost, text, queues);
-        }
-        if change.stops_recording() {
-            let text =
-                "the history stops recording; its entries stay for the time that they were recorded with";
-            all.add(Kind::StoppedHistory, vhost, text.to_owned(), queues);
-        }
-    }
-    for UnappliedPolicy { vhost, policy, queues } in &effects.preview.unapplied {
-        let text = format!(
-            "{} '{}' does not apply, because {}",
-            policy_kind(policy.operator),
-            policy.name,
-            policy.reason
-        );
-        all.add(Kind::UnappliedPolicy, vhost, text, queues);
-    }
-    for lost in &effects.preview.lost_alternates {
-        let text = format!("unroutable messages no longer go to the alternate exchange '{}'", lost.alternate);
-        all.0.entry((Kind::LostAlternate, &*lost.vhost, text)).or_default().push(&*lost.exchange);
-    }
-    for lost in &effects.preview.lost_federations {
-        let text = format!(
-            "federation stops, because policy '{}' displaces '{}'; the upstream's new messages are not copied",
-            lost.successor, lost.policy
-        );
-        all.0.entry((Kind::LostFederation, &*lost.vhost, text)).or_default().push(&*lost.exchange);
-    }
+    let all = Warnings::of(effects);
     // Each loss has its own total, so two of them are never merged.
     let losses = effects.losses.iter().map(|loss| {
         sentence(
@@ -73,18 +45,85 @@ pub(super) fn warnings(effects: &Effects) -> Vec<String> {
         )
     });
     let total = effects.losses.len() + all.0.len();
-    let others = all.0.into_iter().map(|((kind, vhost, text), names)| {
-        let is_exchange = matches!(kind, Kind::LostAlternate | Kind::LostFederation);
-        sentence(if is_exchange { "exchange" } else { "queue" }, vhost, names, &text)
-    });
-    let mut sentences: Vec<String> = losses.chain(others).take(WARNINGS_MAX).collect();
+    let mut sentences: Vec<String> = losses.chain(all.sentences()).take(WARNINGS_MAX).collect();
     if total > WARNINGS_MAX {
         sentences.push(format!("further warnings are not shown ({})", total - WARNINGS_MAX));
     }
     sentences
 }
 
+/// Lists the protections against a later loss of messages that a change of policies removes, or fails to add.
+pub(super) fn lost_safeguards(effects: &Effects) -> Vec<String> {
+    let mut all = Warnings::of(effects);
+    all.0.retain(|(kind, ..), _| !matches!(kind, Kind::LostPolicy | Kind::UnappliedPolicy));
+    for ChangedQueues { vhost, change, queues } in &effects.preview.changes {
+        for SettingChange { name, before, after } in &change.settings {
+            let text = match (*name, before, after) {
+                ("dead-letter-exchange", Some(SettingValue::Text(exchange)), None) => {
+                    format!("dead letters no longer go to the exchange '{exchange}'")
+                }
+                ("overflow", Some(SettingValue::Text(old)), Some(SettingValue::Text(new)))
+                    if new == "drop-head" =>
+                {
+                    format!("overflow is no longer {old}, so a full queue drops its oldest messages")
+                }
+                _ => continue,
+            };
+            all.add(Kind::LostSetting, vhost, text, queues);
+        }
+    }
+    all.sentences().take(WARNINGS_MAX).collect()
+}
+
 impl<'a> Warnings<'a> {
+    fn of(effects: &'a Effects) -> Self {
+        let mut all = Self::default();
+        for ChangedQueues { vhost, change, queues } in &effects.preview.changes {
+            // A switch of policies that changes no setting is harmless.
+            let policies = change.policies.iter().filter(|_| !change.settings.is_empty());
+            for text in policies.filter_map(|policy| lost_policy(policy, &change.settings)) {
+                all.add(Kind::LostPolicy, vhost, text, queues);
+            }
+            if change.stops_recording() {
+                let text =
+                    "the history stops recording; its entries stay for the time that they were recorded with";
+                all.add(Kind::StoppedHistory, vhost, text.to_owned(), queues);
+            }
+        }
+        for UnappliedPolicy { vhost, policy, queues } in &effects.preview.unapplied {
+            let text = format!(
+                "{} '{}' does not apply, because {}",
+                policy_kind(policy.operator),
+                policy.name,
+                policy.reason
+            );
+            let is_unsupported = policy.cause == SkipCause::QueueType;
+            all.add(
+                if is_unsupported { Kind::UnsupportedPolicy } else { Kind::UnappliedPolicy },
+                vhost,
+                text,
+                queues,
+            );
+        }
+        for lost in &effects.preview.lost_alternates {
+            let text =
+                format!("unroutable messages no longer go to the alternate exchange '{}'", lost.alternate);
+            all.0.entry((Kind::LostAlternate, &*lost.vhost, text)).or_default().push(&*lost.exchange);
+        }
+        for lost in &effects.preview.lost_federations {
+            let text = lost_federation(&lost.policy, &lost.cause);
+            all.0.entry((Kind::LostFederation, &*lost.vhost, text)).or_default().push(&*lost.exchange);
+        }
+        all
+    }
+
+    fn sentences(self) -> impl Iterator<Item = String> {
+        self.0.into_iter().map(|((kind, vhost, text), names)| {
+            let is_exchange = matches!(kind, Kind::LostAlternate | Kind::LostFederation);
+            sentence(if is_exchange { "exchange" } else { "queue" }, vhost, names, &text)
+        })
+    }
+
     fn add(&mut self, kind: Kind, vhost: &'a str, text: String, queues: &'a [Arc<QueueSpec>]) {
         self.0.entry((kind, vhost, text)).or_default().extend(queues.iter().map(|queue| &*queue.name));
     }
@@ -94,6 +133,24 @@ fn sentence(noun: &str, vhost: &str, mut names: Vec<&str>, text: &str) -> String
     names.sort_unstable();
     let listed = list_names(names.iter().copied().take(NAMES_MAX), names.len() as u64);
     format!("{noun}{} {listed} in vhost '{vhost}': {text}", if names.len() == 1 { "" } else { "s" })
+}
+
+fn lost_federation(policy: &str, cause: &FederationEnd) -> String {
+    let event = match cause {
+        FederationEnd::Deleted => format!("federation stops, because policy '{policy}' is deleted"),
+        FederationEnd::Displaced(successor) => {
+            format!("federation stops, because policy '{successor}' displaces '{policy}'")
+        }
+        FederationEnd::Changed => {
+            format!("federation stops, because policy '{policy}' no longer federates it")
+        }
+        FederationEnd::OtherUpstreams => {
+            "federation stops for each upstream that is no longer selected".to_owned()
+        }
+    };
+    format!(
+        "{event}; the upstream's new messages are not copied, and those that wait in the link's queue stay there"
+    )
 }
 
 fn lost_policy(policy: &PolicyChange, settings: &[SettingChange]) -> Option<String> {

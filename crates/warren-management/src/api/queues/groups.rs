@@ -7,11 +7,14 @@ use serde_json::Value;
 use warren_api::{Group, GroupList, GroupPurgeResult, PurgeResult};
 use warren_broker::admin::AdminError;
 use warren_broker::admin::Purge;
+use warren_broker::admin::Subject;
+use warren_types::Overflow;
 use warren_types::groups::{
     GROUP_KEY_MAX_BYTES, GroupInfo, GroupOrder, GroupOverrides, GroupQuery, GroupState, QueueControl, Rate,
 };
 
 use crate::api::ApiRequest;
+use crate::api::plan::Plan;
 use crate::error::ApiError;
 use crate::request::body::integer;
 use crate::response::reply::Reply;
@@ -119,11 +122,55 @@ impl ApiRequest<'_> {
             rate: self.body.get("rate").map(parse_rate).transpose()?,
             max_length: self.limit("max_length", MAX_LENGTH_MAX)?,
         };
-        let control = QueueControl::LimitGroup(key.clone(), overrides);
-        self.admin.control_queue(vhost, queue, control).await.map_err(command_error)?;
-        let limits = serde_json::to_string(&describe_overrides(overrides)).unwrap_or_default();
-        self.details.add(format!("{}: {limits}", audit_name(&key)));
-        Ok(Reply::NoContent)
+        let change = async {
+            let control = QueueControl::LimitGroup(key.clone(), overrides);
+            self.admin.control_queue(vhost, queue, control).await.map_err(command_error)?;
+            let limits = serde_json::to_string(&describe_overrides(overrides)).unwrap_or_default();
+            self.details.add(format!("{}: {limits}", audit_name(&key)));
+            Ok(Reply::NoContent)
+        };
+        self.planned_if_asked(|| self.plan_group_limits(vhost, queue, key.clone(), overrides), change).await
+    }
+
+    async fn plan_group_limits(
+        &self,
+        vhost: &str,
+        queue: &str,
+        key: Bytes,
+        overrides: GroupOverrides,
+    ) -> Result<Plan, ApiError> {
+        let mut plan = self.plan([Subject::queue(vhost, queue), Subject::Policies(vhost.to_owned())]).await?;
+        let name = audit_name(&key);
+        let query = GroupQuery { count: 1, key: Some(key), ..GroupQuery::default() };
+        let (_, list) = self.admin.groups(vhost, queue, query).await.map_err(command_error)?;
+        let settings =
+            self.admin.effective_settings(vhost, queue).ok_or_else(|| command_error(AdminError::NotFound))?;
+        let (ready, old) =
+            list.groups.first().map(|group| (group.ready, group.overrides)).unwrap_or_default();
+        plan.select([name.as_str()]);
+        plan.depend_on(&describe_overrides(old));
+        let replaced = replaced_overrides(old, overrides);
+        if !replaced.is_empty() {
+            plan.overwrite(format!("the limits of {name} ({})", replaced.join(", ")));
+        }
+        let max_length =
+            overrides.max_length.or(settings.grouping.and_then(|grouping| grouping.limits.max_length));
+        // A queue that rejects publishes keeps its excess.
+        let Some(max_length) = max_length.filter(|_| settings.overflow == Overflow::DropHead) else {
+            return Ok(plan);
+        };
+        let verb = if settings.dead_letter_exchange.is_some() { "dead-letter" } else { "drop" };
+        let excess = ready.saturating_sub(max_length);
+        plan.preview.messages_removed = excess;
+        if list.ungrouped > 0 && ready.saturating_add(list.ungrouped) > max_length {
+            plan.lose(format!(
+                "{name}: the length limit may {verb} messages that are not yet assigned to groups"
+            ));
+        } else if excess > 0 {
+            let noun = if excess == 1 { "message" } else { "messages" };
+            plan.lose(format!("{name}: the length limit {verb}s {excess} {noun}"));
+        }
+        Ok(plan)
     }
 
     fn group_query(&self) -> Result<GroupQuery, ApiError> {
@@ -225,6 +272,21 @@ fn describe_group(group: &GroupInfo) -> Group {
 fn describe_overrides(overrides: GroupOverrides) -> warren_api::GroupOverrides {
     let GroupOverrides { concurrency, rate, max_length } = overrides;
     warren_api::GroupOverrides { concurrency, rate: rate.map(Rate::per_second), max_length }
+}
+
+/// Lists the overrides that change or end.
+fn replaced_overrides(old: GroupOverrides, new: GroupOverrides) -> Vec<String> {
+    let values = |overrides| {
+        let warren_api::GroupOverrides { concurrency, rate, max_length } = describe_overrides(overrides);
+        [Value::from(concurrency), Value::from(rate), Value::from(max_length)]
+    };
+    let pairs =
+        ["concurrency", "rate", "max-length"].into_iter().zip(values(old).into_iter().zip(values(new)));
+    let replaced = pairs.filter(|(_, (before, after))| !before.is_null() && before != after);
+    let describe = |(name, (before, after)): (&str, (Value, Value))| {
+        warren_api::SettingChange { name: name.to_owned(), before, after }.to_string()
+    };
+    replaced.map(describe).collect()
 }
 
 /// Names a group in the audit log. Quotes, control characters and non-ASCII bytes are escaped.

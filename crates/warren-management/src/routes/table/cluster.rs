@@ -164,6 +164,7 @@ pub(super) static ROUTES: &[Route] = routes! {
     PUT "/api/warren/upgrade/hold" [Administrator] Ignored Audited -> NoContent
         => call!(|api| api.hold_upgrade().await);
     /// Release the upgrade hold
+    #[planned]
     DELETE "/api/warren/upgrade/hold" [Administrator] Ignored Audited -> NoContent
         => call!(|api| api.finalize_upgrade().await);
     /// List the Raft groups and their replication lag
@@ -184,8 +185,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     PUT "/api/warren/admitted-hosts/{host}" [Administrator] Ignored Operational -> NoContent
         => call!(|api, host| api.set_host_admitted(host, true).await);
     /// Revoke the admission of a host
+    #[planned]
     DELETE "/api/warren/admitted-hosts/{host}" [Administrator] Ignored Operational -> NoContent
-        => call!(|api, host| api.set_host_admitted(host, false).await);
+        => call!(|api, host| api.revoke_host(host).await);
     /// Drain a node
     #[planned]
     POST "/api/warren/nodes/{node}/drain" [Administrator] Json Operational -> NoContent

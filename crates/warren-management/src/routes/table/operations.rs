@@ -99,6 +99,7 @@ pub(super) static ROUTES: &[Route] = routes! {
     POST "/api/warren/migration/check" [Administrator] Definitions(MigrationCheckRequest) Read -> Object(MigrationCheck)
         => call!(|api| api.check_migration().await);
     /// End the migration
+    #[planned]
     DELETE "/api/warren/migration" [AdministratorOfAll] Ignored Audited -> NoContent
         => call!(|api| api.end_migration().await);
 

@@ -8,6 +8,34 @@ use warren_types::groups::ScheduledAction;
 use crate::routes::Route;
 
 pub(super) static ROUTES: &[Route] = routes! {
+    /// Preview releasing the upgrade hold
+    DELETE "/api/warren/preview/upgrade/hold" [Administrator] Ignored Read -> Object(Preview)
+        => call!(|api| api.finalize_upgrade().await);
+    /// Preview revoking the admission of a host
+    DELETE "/api/warren/preview/admitted-hosts/{host}" [Administrator] Ignored Read -> Object(Preview)
+        => call!(|api, host| api.revoke_host(host).await);
+    /// Preview ending the migration
+    DELETE "/api/warren/preview/migration" [AdministratorOfAll] Ignored Read -> Object(Preview)
+        => call!(|api| api.end_migration().await);
+    /// Preview removing the standby
+    DELETE "/api/warren/preview/standby" [Administrator] Ignored Read -> Object(Preview)
+        => call!(|api| api.standby_remove().await);
+    /// Preview following a primary
+    POST "/api/warren/preview/standby/follow" [AdministratorOfAll] Json(StandbyToken) Read -> Object(Preview)
+        => call!(|api| api.standby_follow().await);
+    /// Preview fencing a former primary
+    POST "/api/warren/preview/standby/fence" [Administrator] Json(StandbyToken) Read -> Object(Preview)
+        => call!(|api| api.standby_fence().await);
+    /// Preview promoting a standby
+    POST "/api/warren/preview/standby/promote" [Administrator] Json(StandbyPromoteRequest) Read -> Object(Preview)
+        => call!(|api| api.standby_promote().await);
+    /// Preview aborting a planned promotion
+    POST "/api/warren/preview/standby/abort" [Administrator] Json(StandbyAbortRequest) Read -> Object(Preview)
+        => call!(|api| api.standby_abort().await);
+    /// Preview overriding the limits of a message group
+    PUT "/api/warren/preview/queues/{vhost}/{queue}/groups/limits" [Management, Vhost, Configure]
+        Json(GroupLimitsRequest) Read -> Object(Preview)
+        => call!(|api, vhost, queue| api.limit_group(vhost, queue).await);
     /// Preview setting a policy
     PUT "/api/warren/preview/policies/{vhost}/{name}" [Policymaker, Vhost] Json(PolicyRequest) Read
         -> Object(Preview) => call!(|api, vhost, name| api.put_policy(vhost, name, false).await);

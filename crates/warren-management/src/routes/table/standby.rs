@@ -9,6 +9,7 @@ pub(super) static ROUTES: &[Route] = routes! {
     GET "/api/standby" [Monitoring] Ignored Read -> Object(StandbyStatus)
         => call!(|api| api.standby_status().await);
     /// Make a primary forget its standby
+    #[planned]
     DELETE "/api/standby" [Administrator] Ignored Operational -> NoContent
         => call!(|api| api.standby_remove().await);
     /// Pairing, step 1: get the offer of a future standby
@@ -18,15 +19,19 @@ pub(super) static ROUTES: &[Route] = routes! {
     POST "/api/standby/accept" [AdministratorReadingAll] Json(StandbyAcceptRequest) Operational -> Object(StandbyToken)
         => call!(|api| api.standby_accept().await);
     /// Pairing, step 3: discard this cluster's data and follow the primary that sent the acceptance
+    #[planned]
     POST "/api/standby/follow" [AdministratorOfAll] Json(StandbyToken) Operational -> NoContent
         => call!(|api| api.standby_follow().await);
     /// Stop a former primary from serving, given the new primary's acceptance
+    #[planned]
     POST "/api/standby/fence" [Administrator] Json(StandbyToken) Operational -> NoContent
         => call!(|api| api.standby_fence().await);
     /// Promote a standby
+    #[planned]
     POST "/api/standby/promote" [Administrator] Json(StandbyPromoteRequest) Operational
         -> Object(StandbyStatus) => call!(|api| api.standby_promote().await);
     /// Abort a planned promotion
+    #[planned]
     POST "/api/standby/abort" [Administrator] Json(StandbyAbortRequest) Operational -> NoContent
         => call!(|api| api.standby_abort().await);
     /// Release a held cluster, so that it serves clients and runs its links

@@ -103,6 +103,7 @@ pub(super) static ROUTES: &[Route] = routes! {
     POST "/api/queues/{vhost}/{queue}/groups/purge" [Management, Vhost, Purge] Json(GroupPurgeRequest) Audited
         -> Object(GroupPurgeResult) => call!(|api, vhost, queue| api.purge_group(vhost, queue).await);
     /// Override the limits of a message group
+    #[planned]
     PUT "/api/queues/{vhost}/{queue}/groups/limits" [Management, Vhost, Configure] Json(GroupLimitsRequest)
         Audited -> NoContent => call!(|api, vhost, queue| api.limit_group(vhost, queue).await);
     /// List scheduled messages
