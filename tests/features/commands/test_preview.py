@@ -73,7 +73,7 @@ def test_a_dry_run_counts_the_messages_that_the_change_then_drops(place):
     preview = place.preview("cap", {"max-length": 4})
     assert (preview["removes_data"], preview["messages_removed"]) == (True, 6)
     assert (place.policies(), place.length(), place.logged("drops")) == ([], 10, [])
-    done = place.set("cap", {"max-length": 4})
+    done = place.set("cap", {"max-length": 4}, "--force")
     assert (done.out, done.err) == ("", warning)
     eventually(lambda: place.length() == 4, "the messages to be dropped")
     assert place.set("cap", {"max-length": 4}, "--dry-run").out == "no queue is affected\n"
@@ -97,7 +97,7 @@ def test_an_exchange_that_loses_its_alternate_exchange_is_a_warning(place):
     assert http(place.node, "PUT", f"/exchanges/{place.vhost}/orders", {"type": "topic"})[0] == 201
     assert place.set("rest", {"alternate-exchange": "unrouted"}, pattern="^orders").err == ""
     assert place.preview("rest", {"alternate-exchange": "other"}, pattern="^orders")["warnings"] == []
-    assert place.set("ttl", {"message-ttl": 1000}, "--priority 1", pattern="^orders").err == (
+    assert place.set("ttl", {"message-ttl": 1000}, "--priority 1 --force", pattern="^orders").err == (
         f"warning: exchange 'orders' in vhost '{place.vhost}': "
         "unroutable messages no longer go to the alternate exchange 'unrouted'\n"
     )
@@ -106,10 +106,11 @@ def test_an_exchange_that_loses_its_alternate_exchange_is_a_warning(place):
 def test_a_displaced_federation_policy_is_a_warning(place):
     assert http(place.node, "PUT", f"/exchanges/{place.vhost}/events", {"type": "topic"})[0] == 201
     assert place.set("federate", {"federation-upstream": "old"}, pattern="^events").err == ""
-    assert place.set("rest", {"alternate-exchange": "other"}, "--priority 1", pattern="^events").err == (
+    displacing = {"alternate-exchange": "other"}
+    assert place.set("rest", displacing, "--priority 1 --force", pattern="^events").err == (
         f"warning: exchange 'events' in vhost '{place.vhost}': "
         "federation stops, because policy 'rest' displaces 'federate'; "
-        "the upstream's new messages are not copied\n"
+        "the upstream's new messages are not copied, and those that wait in the link's queue stay there\n"
     )
 
 
@@ -124,7 +125,8 @@ def test_a_smaller_history_reports_the_entries_that_it_erases(place):
     )
     assert place.preview("history", {"history-ttl": 1_800_000})["warnings"] == []
     assert place.preview("history", {"expires": 3_600_000})["removes_data"] is False
-    assert place.set("history", smaller).err == place.warning("the history limit erases 7 history entries")
+    done = place.set("history", smaller, "--force")
+    assert done.err == place.warning("the history limit erases 7 history entries")
 
 
 def test_a_stream_reports_the_messages_that_retention_discards(place):
