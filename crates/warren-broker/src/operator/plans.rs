@@ -10,14 +10,12 @@ use crate::cluster::pins;
 pub struct Pinned(Vec<Precondition>);
 
 impl Pinned {
-    /// Returns a digest for each subject. It is the same on every node.
-    #[must_use]
-    pub fn digests(&self) -> Vec<u64> {
-        let digest = |precondition: &Precondition| match precondition {
-            Precondition::Definition { digest, .. } => Some(*digest),
+    /// Returns each subject with its digest, which is the same on every node.
+    pub fn digests(&self) -> impl Iterator<Item = (&Subject, u64)> {
+        self.0.iter().filter_map(|precondition| match precondition {
+            Precondition::Definition { subject, digest } => Some((subject, *digest)),
             _ => None,
-        };
-        self.0.iter().filter_map(digest).collect()
+        })
     }
 }
 

@@ -6,7 +6,7 @@
 mod migration;
 mod migration_check;
 pub(super) mod owners;
-mod passwords;
+pub(super) mod passwords;
 
 use serde_json::Value;
 use warren_api::Parameter;

@@ -10,6 +10,7 @@ use warren_broker::admin::{Command, Pinned, Subject};
 
 use self::token::{Digest, Token};
 use super::ApiRequest;
+use super::links::passwords::masked;
 use crate::error::ApiError;
 use crate::response::reply::Reply;
 
@@ -86,12 +87,24 @@ impl ApiRequest<'_> {
     /// Returns 503 if the node cannot reach a majority.
     pub(crate) async fn plan(&self, subjects: impl IntoIterator<Item = Subject>) -> Result<Plan, ApiError> {
         self.admin.linearize().await?;
+        let (pinned, mut facts) = (self.admin.pin(subjects), Digest::default());
+        for (subject, digest) in pinned.digests() {
+            if let Subject::Parameter { vhost: Some(vhost), component, name } = subject {
+                // With a digest of the whole value, a policymaker could test guesses of a link's password offline.
+                let stored = self.admin.stored_parameter(Some(vhost), component, name);
+                facts.add(
+                    &stored.map(|stored| masked(serde_json::from_str(&stored.value).unwrap_or_default())),
+                );
+            } else {
+                facts.add(&digest);
+            }
+        }
         Ok(Plan {
             preview: Preview::default(),
             positions: Vec::new(),
             work: (),
-            pinned: self.admin.pin(subjects),
-            facts: Digest::default(),
+            pinned,
+            facts,
             request: None,
         })
     }
@@ -181,7 +194,6 @@ impl ApiRequest<'_> {
     /// Computes a plan's token, and adds it to the preview.
     fn sign<T>(&self, plan: &mut Plan<T>) -> Token {
         let mut digest = plan.facts.clone();
-        digest.add(&plan.pinned.digests());
         if let Some((route, params)) = self.route {
             digest.add(&(route.methods, route.plan_path(), params.values()));
         }
@@ -203,7 +215,11 @@ impl ApiRequest<'_> {
         digest.add(&query);
         // Proxies log the token as part of a URL, so it must not help to guess a password.
         for key in self.body.keys() {
-            digest.add(&(key, self.body.get(key).filter(|_| key != "password")));
+            match key {
+                "password" => digest.add(key),
+                "value" => digest.add(&(key, self.body.get(key).cloned().map(masked))),
+                _ => digest.add(&(key, self.body.get(key))),
+            }
         }
         digest
     }

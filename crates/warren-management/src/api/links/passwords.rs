@@ -80,6 +80,12 @@ fn marker(link: LinkName<'_>) -> String {
     format!("{INHERITED_PREFIX}{}", digest(&Value::from(link.as_slice()).to_string()))
 }
 
+/// Masks the passwords in a link's value.
+pub(crate) fn masked(mut value: Value) -> Value {
+    for_each_uri(&mut value, "", &mut |_, uri| *uri = with_masked_passwords(uri));
+    value
+}
+
 /// Visits each URI in a parameter's value, together with its key.
 fn for_each_uri(value: &mut Value, key: &str, visit: &mut impl FnMut(&str, &mut String)) {
     match value {
