@@ -96,7 +96,6 @@ const FILES: &[File] = files! {
     "views/parameters.js"
     "views/parked.js"
     "views/policies.js"
-    "views/preview.js"
     "views/problems.js"
     "views/publish.js"
     "views/queue.js"

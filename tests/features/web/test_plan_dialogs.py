@@ -120,3 +120,17 @@ def test_a_groups_limit_drops_messages_only_with_consent(desk, tenant):
     submit(dialog, "Save")
     expect(dialog).to_be_hidden()
     eventually(lambda: tenant.ready() == 2, "the messages are dropped")
+
+
+def test_adding_a_policy_never_replaces_one(desk, tenant):
+    tenant.set_policy("cap", "^jobs$", {"max-length": 50})
+    page = desk.open("policies", "Policies")
+    page.get_by_role("button", name="Add a policy").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Virtual host").select_option(tenant.vhost)
+    dialog.get_by_label("Name", exact=True).fill("cap")
+    dialog.get_by_label("Pattern").fill("^other$")
+    dialog.get_by_label("Definition").fill("max-length = 70")
+    submit(dialog, "Add policy")
+    expect(dialog.get_by_role("alert")).to_contain_text("already exists")
+    assert tenant.policies() == {"cap": {"max-length": 50}}

@@ -1,7 +1,5 @@
 //! Shows the effect of a change on queues: instead of the change with `--dry-run`, and otherwise as warnings.
 
-use std::io::IsTerminal as _;
-
 use clap::Args;
 use serde_json::Value;
 use warren_api::Preview;
@@ -31,28 +29,6 @@ impl DryRun {
             return connection.print(plan::preview(&api, method, path, body)?, |preview| render(&preview));
         }
         plan::run(&api, method, path, body, consent).map(drop)
-    }
-
-    /// Sends a request that changes definitions, or only prints its preview.
-    pub(super) fn send(
-        &self,
-        connection: &Connection,
-        method: WriteMethod,
-        path: &str,
-        body: &Value,
-    ) -> Result<(), Failure> {
-        let api = connection.api()?;
-        if self.dry_run {
-            return connection.print(plan::preview(&api, method, path, body)?, |preview| render(&preview));
-        }
-        let effect = change(&api, method, path, body)?;
-        // Scripts get only the warnings.
-        if std::io::stderr().is_terminal() && effect.queue_count > 0 {
-            eprint!("{}", render(&effect));
-        } else {
-            eprint!("{}", render_warnings(&effect));
-        }
-        Ok(())
     }
 }
 

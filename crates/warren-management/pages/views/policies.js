@@ -2,7 +2,7 @@
 // Policies and operator policies, with a preview of their effect.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { get } from "../core/api.js";
+import { ONLY_NEW, get } from "../core/api.js";
 import { ARGUMENTS } from "../core/arguments.js";
 import { formatValue } from "../core/format.js";
 import { parseNumber } from "../core/json.js";
@@ -48,7 +48,7 @@ export function policies(context) {
     /** @param {import("../ui/dialog.js").Values} values
      * @returns {import("../ui/plan.js").Request} */
     const request = ({ vhost = "/", name = "", pattern, apply, priority, definition = "" }) =>
-      ["PUT", path(kind, vhost, policy?.name ?? name), { pattern, "apply-to": apply, priority: parseNumber(priority), definition: parseTable(definition) }];
+      ["PUT", path(kind, vhost, policy?.name ?? name), { pattern, "apply-to": apply, priority: parseNumber(priority), definition: parseTable(definition) }, policy ? {} : ONLY_NEW];
     const succeeded = await openPlanDialog({
       title: policy ? `Edit ${policy.name}` : isOperatorPolicy ? "Add an operator policy" : "Add a policy",
       body: (values, refresh) => {
