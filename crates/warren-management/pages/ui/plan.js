@@ -77,7 +77,7 @@ export function renderPlan({ selected_count = 0, selected = [], selected_descrip
   return html`<section class="preview" aria-label="Plan and effect on queues">
     ${selected_description ? html`<p class="selected" role="status"><b>${count(selected_count)}</b> ${escapeInvisible(selected_description)}</p>` : nothing}
     ${!selected_description && (selected_count || selected.length) ? html`<p class="selected"><b>${count(selected_count)} selected</b>${selected.length ? `: ${names(selected, selected_count, selected.length)}` : ""}</p>` : nothing}
-    ${removes_data && !losses.length ? list("bad", "Data can be lost", others) : [list("bad", "Data can be lost", losses), list("warn", "Check before you continue", others)]}
+    ${removes_data && !losses.length ? list("bad", "Data can be lost", others) : [list("bad", removes_data ? "Data can be lost" : "Losses", losses), list("warn", "Check before you continue", others)]}
     ${list("warn", "Overwrites", overwrites)}
     ${groups.map(renderGroup)}
     ${groups.length || selected_count || selected_description || warnings.length || overwrites.length ? nothing : html`<p class="note">No queue is affected.</p>`}

@@ -48,10 +48,15 @@ impl<T> Plan<T> {
         self.preview.overwrites.push(sentence.into());
     }
 
-    /// Reports a loss of messages, access or redundancy.
+    /// Reports a loss of data.
     pub(crate) fn lose(&mut self, sentence: impl Into<String>) {
-        let sentence = sentence.into();
         self.preview.removes_data = true;
+        self.give_up(sentence);
+    }
+
+    /// Reports a loss of access or redundancy, which removes no data.
+    pub(crate) fn give_up(&mut self, sentence: impl Into<String>) {
+        let sentence = sentence.into();
         // Clients of release 0.4.0 show only the warnings.
         let index = self.preview.losses.len().min(self.preview.warnings.len());
         self.preview.warnings.insert(index, sentence.clone());

@@ -38,7 +38,7 @@ impl ApiRequest<'_> {
             let granted = self.admin.permissions().into_iter().filter(|one| one.user == name);
             let vhosts: Vec<String> = granted.map(|one| one.vhost).collect();
             if !vhosts.is_empty() {
-                plan.lose(format!("the user's permissions in {} are deleted", named("vhost", &vhosts)));
+                plan.give_up(format!("the user's permissions in {} are deleted", named("vhost", &vhosts)));
             }
             self.add_stopped_links(&mut plan, name, |_| true);
             self.add_closed_connections(&mut plan, |user, _| user == name).await;
@@ -70,7 +70,7 @@ impl ApiRequest<'_> {
             let (mut plan, old) = self.permission_plan(vhost, user).await?;
             let old = old.ok_or(ApiError::ObjectNotFound)?;
             let granted = patterns(&old).map(|(kind, pattern)| format!("{kind} '{pattern}'")).join(", ");
-            plan.lose(format!("the user loses access to the vhost ({granted})"));
+            plan.give_up(format!("the user loses access to the vhost ({granted})"));
             self.add_stopped_links(&mut plan, user, |need| need.grant.vhost == vhost);
             Ok(plan)
         };
@@ -191,8 +191,8 @@ impl ApiRequest<'_> {
                     user.name
                 )));
             }
-            (true, Some(_)) => plan.lose("this is your own account, so you can no longer manage users"),
-            (false, None) => plan.lose("no internal user is left with the administrator tag"),
+            (true, Some(_)) => plan.give_up("this is your own account, so you can no longer manage users"),
+            (false, None) => plan.give_up("no internal user is left with the administrator tag"),
             (false, Some(_)) => {}
         }
         Ok(())

@@ -38,8 +38,6 @@ impl ApiRequest<'_> {
                         .await;
                 }
             }
-            // A token appears in logs, so its digest must not help to guess a password.
-            plan.identify_request(&without_passwords(&new));
             Ok(plan)
         };
         self.planned_if_asked(plan, self.put_parameter(component, vhost, name)).await
@@ -81,10 +79,10 @@ impl ApiRequest<'_> {
         }
         plan.depend_on(&stopped);
         for link in stopped.iter().take(NAMES_MAX) {
-            plan.lose(format!("{link} stops, because it runs with the permissions of user '{user}'"));
+            plan.give_up(format!("{link} stops, because it runs with the permissions of user '{user}'"));
         }
         if stopped.len() > NAMES_MAX {
-            plan.lose(format!("the same applies to {}", plural(stopped.len() - NAMES_MAX, "more link")));
+            plan.give_up(format!("the same applies to {}", plural(stopped.len() - NAMES_MAX, "more link")));
         }
     }
 

@@ -50,7 +50,10 @@ impl ApiRequest<'_> {
             if change == NodeChange::Drain {
                 drain_warning(&shards).into_iter().for_each(|text| plan.warn(text));
             } else {
-                removal_loss(&shards).into_iter().for_each(|text| plan.lose(text));
+                let loss = removal_loss(&shards);
+                // A node that could have taken the replicas may have stopped since the preview.
+                plan.depend_on(&loss.is_some());
+                loss.into_iter().for_each(|text| plan.give_up(text));
                 if node.has_saved_messages && !node.running {
                     let text = "the node's saved messages of transient queues are lost; to keep them, start it first";
                     plan.lose(text);
