@@ -26,7 +26,7 @@ pub(crate) use self::growth::{Growth, per_second};
 pub(crate) use self::problems::{Problems, local_findings};
 pub(crate) use self::queue_table::{QueueResponses, QueueTable};
 pub(crate) use self::samples::{Ranges, SampleStore, Subject};
-pub(crate) use self::stream_consumers::{add_stream_consumers, count_by_stream, stream_activity};
+pub(crate) use self::stream_consumers::{add_stream_consumers, count_by_stream};
 
 use self::cache::QueueCache;
 use self::scrapers::AnonymousScrapers;

@@ -82,7 +82,13 @@ def test_a_listing_names_the_node_that_did_not_respond(nodes):
 
         eventually(probe, "the stalled node is reported", 60)
 
-    while_stalled(lambda: http(first, "GET", "/connections?page=1")[1].get("unresponsive_nodes") == ["n3"])
+    def names_the_node(path):
+        return lambda: http(first, "GET", f"{path}?page=1")[1].get("unresponsive_nodes") == ["n3"]
+
+    stream = {"durable": True, "arguments": {"x-queue-type": "stream"}}
+    assert http(first, "PUT", "/queues/%2F/events", stream)[0] == 201
+    while_stalled(names_the_node("/connections"))
+    while_stalled(names_the_node("/stream/consumers"))
 
     def lacks_totals():
         status, output = first.ask("status", "--output", "json")

@@ -4,7 +4,7 @@ use futures_util::future::BoxFuture;
 use warren_types::{FieldTable, QueueSpec};
 
 use super::Operator;
-use super::admin::{AdminError, StreamActivity, StreamInfo};
+use super::admin::{AdminError, Partial, StreamActivity, StreamInfo};
 use crate::client::streams::super_streams::{self, SuperStreamError};
 use crate::streams::status::status;
 
@@ -24,6 +24,15 @@ impl Operator {
     /// Lists the stream protocol's publishers and consumers on all nodes that respond.
     pub fn stream_activity(&self) -> BoxFuture<'_, StreamActivity> {
         Box::pin(async move { self.broker.streams.stream_activity().await })
+    }
+
+    /// Like [`Self::stream_activity`], but also names the nodes whose clients are missing.
+    pub fn stream_listing(&self) -> BoxFuture<'_, Partial<StreamActivity>> {
+        Box::pin(async move {
+            let connected = self.broker.connected_nodes();
+            let (value, responders) = self.broker.streams.activity_of(&connected).await;
+            Partial { value, unresponsive: self.unresponsive(&connected, &responders) }
+        })
     }
 
     /// Lists the stream protocol's publishers and consumers on this node.

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use warren_proto::stream::{Activity, ActivityRequest, Consumer, Publisher, request, response};
-use warren_types::QueueHost;
+use warren_types::{NodeId, QueueHost};
 
 use super::rpc::call;
 use super::state::{ListedConsumer, Streams};
@@ -11,19 +11,24 @@ use crate::cluster::requests::NODE_TIMEOUT;
 impl Streams {
     /// Lists the stream publishers and consumers of every node that responds.
     pub async fn stream_activity(&self) -> Activity {
-        let peers = self.cluster.peers().table();
-        let others = peers.iter().filter(|(_, peer)| peer.is_connected()).map(|(node, _)| *node);
+        self.activity_of(&self.cluster.connected_nodes()).await.0
+    }
+
+    /// Lists the stream publishers and consumers of this node and of `others`, and returns the nodes that responded.
+    pub(crate) async fn activity_of(&self, others: &[NodeId]) -> (Activity, Vec<NodeId>) {
         let calls: Vec<_> = others
-            .map(|node| call(self, node, request::Kind::Activity(ActivityRequest {}), NODE_TIMEOUT))
+            .iter()
+            .map(|node| call(self, *node, request::Kind::Activity(ActivityRequest {}), NODE_TIMEOUT))
             .collect();
-        let mut all = self.local_stream_activity();
-        for response in join_all(calls).await {
+        let (mut all, mut responders) = (self.local_stream_activity(), vec![self.cluster.node()]);
+        for (response, node) in join_all(calls).await.into_iter().zip(others) {
             if let Some(response::Kind::Activity(activity)) = response {
                 all.publishers.extend(activity.publishers);
                 all.consumers.extend(activity.consumers);
+                responders.push(*node);
             }
         }
-        all
+        (all, responders)
     }
 
     /// Lists this node's stream publishers and consumers.

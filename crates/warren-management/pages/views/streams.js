@@ -86,7 +86,7 @@ function withOtherProtocols(page, queue, status) {
       offset_lag: lagAfter(consumer.offset, status),
     }));
   const items = [...page.items, ...others].sort((one, other) => (other.offset_lag ?? 0) - (one.offset_lag ?? 0));
-  return { items: items.slice(0, MAX_ROWS), total_count: page.total_count + others.length };
+  return { ...page, items: items.slice(0, MAX_ROWS), total_count: page.total_count + others.length };
 }
 
 /** @param {import("../app.js").Context} context

@@ -28,7 +28,7 @@ mod vhosts;
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_broker::admin::{Operator, StreamActivity};
+use warren_broker::admin::{Operator, Partial, StreamActivity};
 use warren_broker::interfaces::links::LinkAdmin;
 use warren_types::scalar::parse_boolean;
 
@@ -48,7 +48,7 @@ use crate::request::body::Object;
 use crate::response::reply::Reply;
 use crate::routes::{Params, Route};
 use crate::server::listeners::Listener;
-use crate::stats::{Ranges, Snapshot, Stats, Subject, stream_activity};
+use crate::stats::{Ranges, Snapshot, Stats, Subject};
 
 /// Maximum length of a name, which must fit an AMQP short string.
 const NAME_MAX_BYTES: usize = 255;
@@ -115,10 +115,10 @@ impl ApiRequest<'_> {
     }
 
     /// Lists the stream protocol's clients on all nodes, unless `vhost`, or the cluster, has no streams.
-    async fn stream_activity(&self, vhost: Option<&str>) -> StreamActivity {
+    async fn stream_activity(&self, vhost: Option<&str>) -> Partial<StreamActivity> {
         match self.stats.queues.directory(self.admin).await {
-            Ok(directory) => stream_activity(self.admin, &directory, vhost).await,
-            Err(_) => self.admin.stream_activity().await,
+            Ok(directory) if !directory.has_streams(vhost) => Partial::default(),
+            Ok(_) | Err(_) => self.admin.stream_listing().await,
         }
     }
 

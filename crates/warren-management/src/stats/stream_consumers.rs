@@ -9,7 +9,7 @@ use warren_types::QueueId;
 use super::directory::Directory;
 
 /// Lists the stream protocol's clients on all nodes. Sends no request if `vhost`, or the cluster, has no streams.
-pub(crate) async fn stream_activity(
+pub(super) async fn stream_activity(
     admin: &Operator,
     directory: &Directory,
     vhost: Option<&str>,

@@ -1,7 +1,7 @@
 //! Results that are collected from all nodes.
 
 /// The combined responses of the nodes that responded in time.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Partial<T> {
     /// The result, without the share of `unresponsive`.
     pub value: T,

@@ -55,28 +55,29 @@ impl Operator {
     }
 
     /// Runs a request about clients on all nodes, and combines the responses with `add`.
-    ///
-    /// A node that the majority has lost contact with serves no clients, so it is not missing from the result. Without a
-    /// majority, this node cannot know that.
     pub(super) async fn gather<C: Call, T: Default>(
         &self,
         request: C,
         add: impl Fn(&mut T, C::Response),
     ) -> Partial<T> {
-        let broker = &*self.broker;
-        let (connected, has_majority) = (broker.connected_nodes(), broker.has_majority());
+        let connected = self.broker.connected_nodes();
         let responses = self.call_all(request).await;
-        let is_missing = |node: NodeId| {
-            (connected.contains(&node) || !has_majority)
-                && responses.iter().all(|(responder, _)| *responder != node)
-        };
-        let unresponsive = {
-            let catalogue = broker.catalogue().read();
-            catalogue.nodes().filter(|node| is_missing(node.id)).map(|node| node.name.clone()).collect()
-        };
+        let unresponsive =
+            self.unresponsive(&connected, &Vec::from_iter(responses.iter().map(|(node, _)| *node)));
         let mut value = T::default();
         responses.into_iter().for_each(|(_, response)| add(&mut value, response));
         Partial { value, unresponsive }
+    }
+
+    /// Names the members whose clients a request to the `connected` nodes has missed.
+    ///
+    /// A node that the majority has lost contact with serves no clients. Without a majority, this node cannot know that.
+    pub(super) fn unresponsive(&self, connected: &[NodeId], responders: &[NodeId]) -> Vec<String> {
+        let has_majority = self.broker.has_majority();
+        let is_missing =
+            |node: NodeId| (connected.contains(&node) || !has_majority) && !responders.contains(&node);
+        let catalogue = self.broker.catalogue().read();
+        catalogue.nodes().filter(|node| is_missing(node.id)).map(|node| node.name.clone()).collect()
     }
 }
 

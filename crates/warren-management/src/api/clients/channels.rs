@@ -59,7 +59,7 @@ impl ApiRequest<'_> {
     pub(crate) async fn consumers(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
         let (Partial { value: mut consumers, unresponsive }, activity) =
             join(self.consumers_of(vhost, None), self.stream_activity(vhost)).await;
-        consumers.extend(self.as_queue_consumers(activity, vhost));
+        consumers.extend(self.as_queue_consumers(activity.value, vhost));
         Ok(Reply::partial_list(consumers, unresponsive))
     }
 

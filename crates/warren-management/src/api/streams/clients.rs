@@ -43,29 +43,35 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn stream_publishers(&self, vhost: Option<&str>) -> Reply {
-        Reply::list(self.visible_publishers(vhost).await)
+        let Partial { value, unresponsive } = self.visible_publishers(vhost).await;
+        Reply::partial_list(value, unresponsive)
     }
 
     pub(crate) async fn publishers_of_stream(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         self.admin.spec(vhost, name).ok_or(ApiError::ObjectNotFound)?;
-        let publishers = self.visible_publishers(Some(vhost)).await.into_iter();
-        Ok(Reply::list(publishers.filter(|publisher| publisher.queue.name == name)))
+        let Partial { value, unresponsive } = self.visible_publishers(Some(vhost)).await;
+        Ok(Reply::partial_list(
+            value.into_iter().filter(|publisher| publisher.queue.name == name),
+            unresponsive,
+        ))
     }
 
     pub(crate) async fn publishers_of_connection(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         self.find_stream_connection(vhost, name).await?;
-        let publishers = self.visible_publishers(Some(vhost)).await.into_iter();
+        let publishers = self.visible_publishers(Some(vhost)).await.value.into_iter();
         Ok(Reply::list(publishers.filter(|publisher| publisher.connection_details.name == name)))
     }
 
     pub(crate) async fn stream_consumers(&self, vhost: Option<&str>) -> Reply {
-        Reply::list(self.visible_consumers(self.stream_activity(vhost).await, vhost))
+        let Partial { value, unresponsive } = self.stream_activity(vhost).await;
+        Reply::partial_list(self.visible_consumers(value, vhost), unresponsive)
     }
 
     pub(crate) async fn consumers_of_stream(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         self.admin.spec(vhost, name).ok_or(ApiError::ObjectNotFound)?;
-        let consumers = self.visible_consumers(self.admin.stream_activity().await, Some(vhost));
-        Ok(Reply::list(consumers.filter(|consumer| consumer.queue.name == name)))
+        let Partial { value, unresponsive } = self.admin.stream_listing().await;
+        let consumers = self.visible_consumers(value, Some(vhost));
+        Ok(Reply::partial_list(consumers.filter(|consumer| consumer.queue.name == name), unresponsive))
     }
 
     pub(crate) async fn consumers_of_connection(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
@@ -90,12 +96,11 @@ impl ApiRequest<'_> {
         Ok(connection)
     }
 
-    async fn visible_publishers(&self, vhost: Option<&str>) -> Vec<StreamPublisher> {
-        let publishers = self.stream_activity(vhost).await.publishers.into_iter();
-        publishers
-            .filter(|one| self.can_see_client(one.owner.as_ref(), vhost))
-            .map(describe_publisher)
-            .collect()
+    async fn visible_publishers(&self, vhost: Option<&str>) -> Partial<Vec<StreamPublisher>> {
+        let Partial { value, unresponsive } = self.stream_activity(vhost).await;
+        let visible =
+            value.publishers.into_iter().filter(|one| self.can_see_client(one.owner.as_ref(), vhost));
+        Partial { value: visible.map(describe_publisher).collect(), unresponsive }
     }
 
     fn visible_consumers(
