@@ -75,7 +75,8 @@ def test_without_a_majority_figures_are_unknown_and_log_out_works(nodes, window)
     assert status_of_session(survivor) == 200
     page.get_by_role("button", name="Log out").click()
     expect(page.get_by_label("Username")).to_be_visible()
-    assert status_of_session(survivor) == 401
+    # Without a majority, a node responds with 503 to any cookie that it does not know.
+    assert status_of_session(survivor) == 503
     others[0].start()
     others[0].wait_ready()
     eventually(lambda: status_of_session(others[0]) == 401, "the logout reaches the other node")

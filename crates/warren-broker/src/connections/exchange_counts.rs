@@ -33,9 +33,8 @@ impl ExchangeCounters {
             }
         }
         // Publishers must not wait for each other. The next sample includes what this one misses.
-        if counts.publish > 0
-            && let Some(mut window) = self.window.try_lock()
-        {
+        let window = if counts.publish > 0 { self.window.try_lock() } else { None };
+        if let Some(mut window) = window {
             window.record(self.in_and_out(), now);
         }
     }

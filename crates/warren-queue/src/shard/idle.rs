@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 
 use warren_proto::session::{Counts, QueueCounters};
+use warren_types::rates::PERIOD_MS;
 use warren_types::{QueueId, UnixMillis};
 
 use crate::queue::{IdleQueue, Meter};
@@ -71,7 +72,7 @@ impl IdleQueues {
     pub(super) fn counts(&self, id: QueueId) -> Option<Counts> {
         self.by_id.get(&id)?;
         let (total, active_at) = self.counters.get(&id).copied().unwrap_or_default();
-        let mut counts = Counts { queue: id, total, ..Counts::default() };
+        let mut counts = Counts { queue: id, total, recent_ms: PERIOD_MS, ..Counts::default() };
         counts.detail.active_at = active_at.0;
         Some(counts)
     }

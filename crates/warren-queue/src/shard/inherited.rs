@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use warren_proto::session::{Counts, QueueCounters};
 use warren_types::QueueId;
+use warren_types::rates::PERIOD_MS;
 
 use super::HostLeader;
 
@@ -37,7 +38,7 @@ impl InheritedCounters {
         for counts in &list {
             unlisted.remove(&counts.queue);
         }
-        let unused = |queue| Counts { queue, ..Counts::default() };
+        let unused = |queue| Counts { queue, recent_ms: PERIOD_MS, ..Counts::default() };
         list.extend(unlisted.into_keys().map(unused));
         list.into_iter().map(|counts| self.add_to(counts)).collect()
     }
