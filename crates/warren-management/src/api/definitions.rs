@@ -144,9 +144,10 @@ impl ApiRequest<'_> {
         self.check_steps(&steps)?;
         self.check_bindings(&mut steps)?;
         self.skip_unchanged(&mut steps)?;
+        let owners = self.named_owners(vhost);
         for step in &steps {
             if let Step::Parameter(record) = step {
-                self.authorize_import(record, vhost).await?;
+                self.authorize_import(record, &owners).await?;
             }
         }
         Ok((steps, exceeded_limits))

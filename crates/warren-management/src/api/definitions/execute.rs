@@ -13,6 +13,7 @@ use super::pipeline::pipeline;
 use super::round_trip::keep_classic;
 use super::{Step, policies_of};
 use crate::api::ApiRequest;
+use crate::api::links::owners::NamedOwners;
 use crate::api::vhosts::read_metadata;
 use crate::error::ApiError;
 use crate::response::reply::Reply;
@@ -41,8 +42,8 @@ enum Stage {
 type Names = BTreeSet<(String, String)>;
 
 /// What the steps of one import share.
-struct Import<'a> {
-    scope: Option<&'a str>,
+struct Import {
+    owners: NamedOwners,
     /// The exchanges that existed before the import.
     old_exchanges: Names,
     /// Number of objects that are in place.
@@ -66,7 +67,7 @@ impl ApiRequest<'_> {
         let mut order = Order::of(&steps);
         let old_exchanges =
             self.admin.exchanges(vhost).into_iter().map(|one| (one.vhost, one.name)).collect();
-        let import = &Import { scope: vhost, old_exchanges, done: AtomicUsize::new(0) };
+        let import = &Import { owners: self.named_owners(vhost), old_exchanges, done: AtomicUsize::new(0) };
         let stages = self.stages(steps, exceeded_limits);
         let totals: Vec<(Stage, usize)> =
             stages.iter().map(|(stage, steps)| (*stage, objects(steps))).collect();
@@ -128,7 +129,7 @@ impl ApiRequest<'_> {
         stages
     }
 
-    async fn run_sequence(&self, steps: Vec<Step>, import: &Import<'_>) -> Result<(), ApiError> {
+    async fn run_sequence(&self, steps: Vec<Step>, import: &Import) -> Result<(), ApiError> {
         // The policies of a vhost take effect together.
         if matches!(steps.first(), Some(Step::Policy(_))) {
             self.admin.ensure_policies(policies_of(&steps)).await.map_err(step_error)?;
@@ -144,7 +145,7 @@ impl ApiRequest<'_> {
         Ok(())
     }
 
-    async fn run_step(&self, step: Step, import: &Import<'_>) -> Result<(), ApiError> {
+    async fn run_step(&self, step: Step, import: &Import) -> Result<(), ApiError> {
         let admin = self.admin;
         let is_old =
             |vhost: &str, name: &str| import.old_exchanges.contains(&(vhost.to_owned(), name.to_owned()));
@@ -169,7 +170,7 @@ impl ApiRequest<'_> {
             Step::Parameter(record) if record.vhost.is_none() => {
                 admin.ensure(Command::SetParameter(record)).await
             }
-            Step::Parameter(record) => return self.import_link(record, import.scope).await,
+            Step::Parameter(record) => return self.import_link(record, &import.owners).await,
             Step::Policy(policy) => admin.ensure_policies(vec![policy]).await,
             Step::Exchange(exchange) if is_old(&exchange.vhost, &exchange.name) => Ok(()),
             Step::Exchange(exchange) => admin.declare_exchange(exchange).await.map(drop),
@@ -199,8 +200,8 @@ impl ApiRequest<'_> {
         result.map_err(step_error)
     }
 
-    async fn import_link(&self, record: ParameterRecord, scope: Option<&str>) -> Result<(), ApiError> {
-        let owner = self.imported_owner(&record, scope).await?;
+    async fn import_link(&self, record: ParameterRecord, owners: &NamedOwners) -> Result<(), ApiError> {
+        let owner = self.imported_owner(&record, owners).await?;
         // Only the stored definition has an owner.
         if self.links.owner(self.admin, &record).as_ref() != Some(&owner) {
             self.set_link(record, &owner).await.map_err(step_error)?;

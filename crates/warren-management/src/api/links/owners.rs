@@ -1,6 +1,7 @@
 //! Tracks the owners of shovels and federation upstreams. A link runs with its owner's permissions, so
 //! exporting and importing a definition must never transfer it to a more privileged user.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -22,6 +23,22 @@ pub(crate) const OWNER: &str = "owner";
 pub(crate) const DELEGATION: &str = "delegation";
 /// The exported owner of a link that has none, and so does not run. Without it, the link would get the importer's permissions.
 const UNKNOWN_OWNER: &str = "(unknown)";
+
+/// The users and delegations that a document names as owners, by their links' vhost, component and name.
+pub(crate) struct NamedOwners(BTreeMap<[String; 3], (String, Option<Value>)>);
+
+impl NamedOwners {
+    fn get(&self, record: &ParameterRecord) -> Result<Option<Owner>, ApiError> {
+        let ParameterRecord { vhost: Some(vhost), component, name, .. } = record else { return Ok(None) };
+        let Some((user, delegation)) = self.0.get(&[vhost, component, name].map(String::clone)) else {
+            return Ok(None);
+        };
+        // An operator who edits `owner` expects that user's permissions.
+        let delegation = delegation.as_ref().map(read_delegation).transpose()?;
+        let delegation = delegation.filter(|delegation| delegation.user == *user);
+        Ok(Some(delegation.map(Arc::new).map_or_else(|| Owner::User(user.clone()), Owner::Delegated)))
+    }
+}
 
 impl ApiRequest<'_> {
     /// Returns the owner of a link that the caller defines.
@@ -81,12 +98,12 @@ impl ApiRequest<'_> {
     pub(crate) async fn authorize_import(
         &self,
         record: &ParameterRecord,
-        scope: Option<&str>,
+        listed: &NamedOwners,
     ) -> Result<(), ApiError> {
         let (Some(external), Some(vhost)) = (self.caller.externally_authorized(), &record.vhost) else {
             return Ok(());
         };
-        if self.preserved_owner(record, scope).await?.is_some() {
+        if self.preserved_owner(record, listed).await?.is_some() {
             return Ok(());
         }
         let (value, vhosts) = (parse(record), self.admin.vhosts());
@@ -101,15 +118,13 @@ impl ApiRequest<'_> {
 
     /// Returns the owner of a link from the definitions in the request body. This is the user that the document names. If
     /// it names none, an unchanged link keeps its owner, and a new or changed link is owned by the caller.
-    ///
-    /// `scope` is the vhost in the request's path, which overrides the vhosts in the document.
     pub(crate) async fn imported_owner(
         &self,
         record: &ParameterRecord,
-        scope: Option<&str>,
+        listed: &NamedOwners,
     ) -> Result<Owner, ApiError> {
         self.admin.linearize().await?;
-        if let Some(owner) = self.preserved_owner(record, scope).await? {
+        if let Some(owner) = self.preserved_owner(record, listed).await? {
             return Ok(owner);
         }
         let (vhost, component, name) =
@@ -127,10 +142,10 @@ impl ApiRequest<'_> {
     async fn preserved_owner(
         &self,
         record: &ParameterRecord,
-        scope: Option<&str>,
+        listed: &NamedOwners,
     ) -> Result<Option<Owner>, ApiError> {
         let current = self.links.owner(self.admin, record);
-        let named = self.named_owner(record, scope)?.filter(|named| Some(named) != current.as_ref());
+        let named = listed.get(record)?.filter(|named| Some(named) != current.as_ref());
         let Some(named) = named else { return Ok(current) };
         if self.caller.externally_authorized().is_some() && named.name() == self.caller.qualified_name() {
             return Ok(None);
@@ -151,9 +166,9 @@ impl ApiRequest<'_> {
     pub(crate) fn owner_change(
         &self,
         record: &ParameterRecord,
-        scope: Option<&str>,
+        listed: &NamedOwners,
     ) -> Result<Option<(Option<String>, String)>, ApiError> {
-        let (Some(vhost), Some(named)) = (&record.vhost, self.named_owner(record, scope)?) else {
+        let (Some(vhost), Some(named)) = (&record.vhost, listed.get(record)?) else {
             return Ok(None);
         };
         let Some(stored) = self.stored_parameter(&record.component, vhost, &record.name) else {
@@ -164,22 +179,22 @@ impl ApiRequest<'_> {
         Ok((current != named.name()).then(|| (Some(current.to_owned()), named.name().to_owned())))
     }
 
-    fn named_owner(&self, record: &ParameterRecord, scope: Option<&str>) -> Result<Option<Owner>, ApiError> {
-        let ParameterRecord { vhost, component, name, .. } = record;
-        let listed = self.body.get("parameters").and_then(Value::as_array).into_iter().flatten();
-        let named = listed
-            .filter(|item| text(item, "name") == Some(name) && text(item, "component") == Some(component))
-            .filter(|item| scope.or(text(item, "vhost")) == vhost.as_deref())
-            .find_map(|item| {
-                let delegation = item.get(DELEGATION);
-                let users = [text(item, OWNER), delegation.and_then(|delegation| text(delegation, "user"))];
-                Some((users.into_iter().flatten().find(|user| !user.is_empty())?, delegation))
-            });
-        let Some((user, delegation)) = named else { return Ok(None) };
-        // An operator who edits `owner` expects that user's permissions.
-        let delegation =
-            delegation.map(read_delegation).transpose()?.filter(|delegation| delegation.user == user);
-        Ok(Some(delegation.map(Arc::new).map_or_else(|| Owner::User(user.to_owned()), Owner::Delegated)))
+    /// Reads the owners that the definitions in the request body name. `scope` is the vhost in the request's path,
+    /// which overrides the vhosts in the document.
+    pub(crate) fn named_owners(&self, scope: Option<&str>) -> NamedOwners {
+        let mut named = BTreeMap::new();
+        for item in self.body.get("parameters").and_then(Value::as_array).into_iter().flatten() {
+            let delegation = item.get(DELEGATION);
+            let users = [text(item, OWNER), delegation.and_then(|delegation| text(delegation, "user"))];
+            if let Some(user) = users.into_iter().flatten().find(|user| !user.is_empty())
+                && let Some(vhost) = scope.or(text(item, "vhost"))
+                && let Some((component, name)) = text(item, "component").zip(text(item, "name"))
+            {
+                let key = [vhost, component, name].map(str::to_owned);
+                named.entry(key).or_insert_with(|| (user.to_owned(), delegation.cloned()));
+            }
+        }
+        NamedOwners(named)
     }
 
     pub(crate) fn stored_parameter(

@@ -14,6 +14,7 @@ use super::objects::{self, BindingKey, Described, Identity, table};
 use super::{Changes, Mode};
 use crate::api::definitions::Step;
 use crate::api::limits::{describe_user_limits, describe_vhost_limits};
+use crate::api::links::owners::NamedOwners;
 use crate::api::vhosts::read_metadata;
 use crate::api::{ApiRequest, check_name};
 use crate::error::ApiError;
@@ -40,6 +41,7 @@ impl ApiRequest<'_> {
         let users: BTreeMap<String, UserInfo> =
             self.admin.users().into_iter().map(|user| (user.name.clone(), user)).collect();
         let (mut default_types, mut bindings) = (BTreeMap::new(), BTreeMap::<_, BTreeSet<BindingKey>>::new());
+        let owners = self.named_owners(scope);
         let limits = self.compare_limits(steps.iter().chain(&changes.exceeded_limits));
         for step in steps {
             let difference = match &step {
@@ -69,7 +71,7 @@ impl ApiRequest<'_> {
                     let (identity, fields) = objects::parameter(one);
                     let replaced = stored.get(&identity).filter(|before| **before != fields);
                     changes.replaced.extend(replaced.map(|before| json!(before).to_string()));
-                    self.with_owner(one, scope, compare((identity, fields)))?
+                    self.with_owner(one, &owners, compare((identity, fields)))?
                 }
                 Step::Queue { vhost, name, durable, auto_delete, arguments, .. } => {
                     let Some(queue) = self.admin.spec(vhost, name) else {
@@ -172,14 +174,14 @@ impl ApiRequest<'_> {
     fn with_owner(
         &self,
         record: &ParameterRecord,
-        scope: Option<&str>,
+        owners: &NamedOwners,
         mut difference: Option<Difference>,
     ) -> Result<Option<Difference>, ApiError> {
         check_name("parameter name", &record.name)?;
         if let Some(difference) = &mut difference {
             objects::hide(&mut difference.fields, objects::may_be_secret);
         }
-        if let Some((before, after)) = self.owner_change(record, scope)? {
+        if let Some((before, after)) = self.owner_change(record, owners)? {
             let unchanged = || objects::parameter(record).0.difference("change", Vec::new());
             let owner =
                 SettingChange { name: "owner".to_owned(), before: json!(before), after: after.into() };
