@@ -35,7 +35,9 @@ class Host:
         holder, _ = self.start(["sh", "-ec", SETUP])
         self.enter = ["nsenter", f"--target={holder.pid}", "--net", "--mount", f"--wd={folder}"]
 
-    def start(self, command: list[str], variables: Variables | None = None) -> tuple[subprocess.Popen[str], str]:
+    def start(
+        self, command: list[str], variables: Variables | None = None
+    ) -> tuple[subprocess.Popen[str], str]:
         """Starts a process, and returns it with its first line of output."""
         log = self.folder / f"{len(self.processes)}.log"
         with log.open("w") as errors:
@@ -83,7 +85,9 @@ class Host:
             sockets = [row for row in self.run("ss -Hlnptx").splitlines() if f"pid={node.pid}," in row]
         finally:
             node.send_signal(signal.SIGCONT)
-        assert all(any(name in row for row in sockets) for name in [":5672 ", ":15672 ", "admin.sock"]), sockets
+        assert all(any(name in row for row in sockets) for name in [":5672 ", ":15672 ", "admin.sock"]), (
+            sockets
+        )
         reached = [row for row in sockets if row.split()[2] != "0"]
         assert not reached, reached
 

@@ -74,7 +74,9 @@ def all_commands(host):
     for program in sorted(set(PROGRAMS) - {"rabbitmq-server", "rabbitmqadmin"}):
         names = re.findall(r"^   (\w+) ", host.run(f"{program} help"), re.MULTILINE)
         lines += [f"{program} {name}" for name in names]
-    version_1 = re.findall(r"^  ((?:list|show) \w+)", host.run("rabbitmqadmin help subcommands"), re.MULTILINE)
+    version_1 = re.findall(
+        r"^  ((?:list|show) \w+)", host.run("rabbitmqadmin help subcommands"), re.MULTILINE
+    )
     version_2 = re.findall(r"^  (\w+) .*\blist\b", host.run("rabbitmqadmin --help"), re.MULTILINE)
     assert version_1 and version_2
     lines += [f"rabbitmqadmin {name}" for name in version_1 + [f"{group} list" for group in version_2]]
@@ -128,7 +130,9 @@ def test_without_warren_dev_the_tools_reach_the_installed_broker(host, dev):
 
 
 def test_stop_app_and_start_app_act_on_the_named_node_of_warren_dev(host, installed, dev):
-    first, second = (f"warren bench connections --count 1 --hold 0 --uris {url}" for url in dev["AMQP_URLS"].split(","))
+    first, second = (
+        f"warren bench connections --count 1 --hold 0 --uris {url}" for url in dev["AMQP_URLS"].split(",")
+    )
     with host.untouched(installed):
         for option, stopped, running in [("", first, second), ("-n dev2", second, first)]:
             host.run(f"rabbitmqctl {option} stop_app", dev)
@@ -158,12 +162,19 @@ def test_brokers_of_a_fixture_run_side_by_side_and_are_not_confused(host, instal
             host.start(["rabbitmq-server"], variables)
             host.run(f"warren queues declare {variables['RABBITMQ_NODENAME']}", variables)
         for variables in (first, second):
-            assert host.run("rabbitmqctl -s list_queues name", variables).split() == [variables["RABBITMQ_NODENAME"]]
+            assert host.run("rabbitmqctl -s list_queues name", variables).split() == [
+                variables["RABBITMQ_NODENAME"]
+            ]
         host.run("rabbitmq-plugins enable rabbitmq_shovel", first)
         assert host.run("rabbitmq-plugins list -e -m", first).split() == ["rabbitmq_shovel"]
 
         host.run("rabbitmqctl stop", first)
-        for line in ["rabbitmqctl list_queues", "warren queues", "warren bench declare", "rabbitmqadmin list queues"]:
+        for line in [
+            "rabbitmqctl list_queues",
+            "warren queues",
+            "warren bench declare",
+            "rabbitmqadmin list queues",
+        ]:
             assert host.attempt(line, first | {"HOME": "/nonexistent"}).returncode != 0
 
 
@@ -183,9 +194,12 @@ def test_a_starting_node_is_not_mistaken_for_a_named_one(host):
     variables = fixture_variables(host, 11030) | {"RABBITMQ_MNESIA_BASE": str(host.folder / "starting")}
     # The node cannot start while its import waits for a member that never starts.
     (host.folder / "definitions.json").write_text("{}")
-    options = "--cluster-listen 127.0.0.1:11031 --seeds 127.0.0.1:11031,127.0.0.1:11032 --load-definitions definitions.json"
+    seeds = "127.0.0.1:11031,127.0.0.1:11032"
+    options = f"--cluster-listen 127.0.0.1:11031 --seeds {seeds} --load-definitions definitions.json"
     node, _ = host.start(["sh", "-c", f"echo; exec rabbitmq-server {options}"], variables)
-    eventually(lambda: host.attempt("rabbitmqctl -n rabbitmq-test-11030 ping").returncode == 0, "the node responds")
+    eventually(
+        lambda: host.attempt("rabbitmqctl -n rabbitmq-test-11030 ping").returncode == 0, "the node responds"
+    )
     assert host.attempt("rabbitmqctl status", variables).returncode != 0
     assert host.attempt("rabbitmqctl -n absent stop").returncode == 69
     assert node.poll() is None
