@@ -131,7 +131,9 @@ def test_a_queue_follows_a_policy_at_once_and_an_operators_limit_holds(single):
     eventually(lambda: client.ready(1, "short") == 4, "the argument's limit holds")
     warren(node, "policies", "set", "p", "^short$", '{"max-length":3}', "--force")
     eventually(lambda: client.ready(1, "short") == 3, "the policy's smaller limit holds")
-    warren(node, "policies", "set", "cap", "", '{"max-length":2}', "--apply-to=queues", "--operator", "--force")
+    warren(
+        node, "policies", "set", "cap", "", '{"max-length":2}', "--apply-to=queues", "--operator", "--force"
+    )
     eventually(lambda: client.ready(1, "short") == 2, "the operator's limit holds")
     assert client.get_all(1, "short") == [b"4", b"5"]
     client.close()

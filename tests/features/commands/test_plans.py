@@ -42,7 +42,9 @@ class Site:
         return "PUT", f"/{kind}/{self.vhost}/{name}", body
 
     def policies(self):
-        return {one["name"]: one["definition"] for one in http(self.node, "GET", f"/policies/{self.vhost}")[1]}
+        return {
+            one["name"]: one["definition"] for one in http(self.node, "GET", f"/policies/{self.vhost}")[1]
+        }
 
     def settings(self, queue):
         explained = http(self.node, "GET", f"/warren/queues/{self.vhost}/{queue}/explain")[1]

@@ -29,7 +29,9 @@ class Tenant:
         return self.client.ready(1, "jobs")
 
     def policies(self):
-        return {one["name"]: one["definition"] for one in http(self.node, "GET", f"/policies/{self.vhost}")[1]}
+        return {
+            one["name"]: one["definition"] for one in http(self.node, "GET", f"/policies/{self.vhost}")[1]
+        }
 
     def set_policy(self, name, pattern, definition):
         body = {"pattern": pattern, "definition": definition}

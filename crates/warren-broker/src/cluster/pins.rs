@@ -4,13 +4,18 @@
 //! may have changed those definitions itself.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::Instant;
 use warren_catalogue::Feature;
 use warren_proto::catalogue::{Applied, Command, ParameterRecord, Precondition};
-use warren_types::{AmqpError, ReplyCode};
+use warren_types::{AmqpError, GroupId, ReplyCode};
 
 use super::Cluster;
+
+/// The time after which a proposal is sent again, even without a change of the leader.
+const RETRY_AFTER: Duration = Duration::from_secs(3);
 
 tokio::task_local! {
     static CURRENT: Arc<Mutex<Pins>>;
@@ -21,14 +26,16 @@ struct Pins {
     /// Empty once a command has been committed with them.
     preconditions: Vec<Precondition>,
     failure: Option<AmqpError>,
+    /// Whether a refused command may have been a retry, whose first attempt has changed the definitions itself.
+    is_uncertain: bool,
 }
 
 /// Runs `change` under preconditions. Returns `None` if they kept it from committing any command.
 pub(crate) async fn provided<F: Future>(preconditions: Vec<Precondition>, change: F) -> Option<F::Output> {
-    let pins = Arc::new(Mutex::new(Pins { preconditions, failure: None }));
+    let pins = Arc::new(Mutex::new(Pins { preconditions, failure: None, is_uncertain: false }));
     let output = CURRENT.scope(Arc::clone(&pins), change).await;
-    let has_failed = pins.lock().await.failure.is_some();
-    (!has_failed).then_some(output)
+    let pins = pins.lock().await;
+    (pins.failure.is_none() || pins.is_uncertain).then_some(output)
 }
 
 /// Returns the preconditions that the next command must carry. Concurrent commands of the change wait for its outcome.
@@ -72,6 +79,7 @@ impl Cluster {
             catalogue.conditional(preconditions, command)?
         };
         let uses_up_pins = !is_internal_record(command.split().1);
+        let (leader, started) = (self.leader_of(GroupId::METADATA), Instant::now());
         let outcome = self.propose(command).await;
         if let Some(pins) = pins.as_deref_mut() {
             match &outcome {
@@ -80,6 +88,13 @@ impl Cluster {
                     // This node may not have applied the change that made the command fail.
                     self.linearize().await?;
                     pins.failure = self.catalogue().read().check_preconditions(&pins.preconditions).err();
+                    let has_new_leader = self.leader_of(GroupId::METADATA) != leader;
+                    if pins.failure.is_some() && (has_new_leader || started.elapsed() >= RETRY_AFTER) {
+                        let text = "the definitions changed while the request was retried; check whether it took effect";
+                        let error = AmqpError::new(ReplyCode::InternalError, text.to_owned());
+                        (pins.failure, pins.is_uncertain) = (Some(error.clone()), true);
+                        return Err(error);
+                    }
                 }
                 Ok(_) | Err(_) => {}
             }
