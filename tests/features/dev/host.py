@@ -78,7 +78,7 @@ class Host:
 
     @contextlib.contextmanager
     def untouched(self, node: subprocess.Popen[str]) -> Iterator[None]:
-        """Fails if anything connects to the node. It is paused, so each connection stays in a listen backlog."""
+        """Fails if anything connects to the node. It is paused, so connections stay in its backlogs."""
         node.send_signal(signal.SIGSTOP)
         try:
             yield

@@ -69,7 +69,7 @@ def dev(host, installation, installed):
 
 
 def all_commands(host):
-    """Returns the commands in each tool's help. One that lacks a required argument ends with a usage error."""
+    """Returns the commands in each tool's help. Those that need an argument end with a usage error."""
     lines = re.findall(r"^#+ `?(warren [a-z -]+)", reference.PAGE.read_text(), re.MULTILINE)
     for program in sorted(set(PROGRAMS) - {"rabbitmq-server", "rabbitmqadmin"}):
         names = re.findall(r"^   (\w+) ", host.run(f"{program} help"), re.MULTILINE)
