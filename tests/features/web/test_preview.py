@@ -50,7 +50,7 @@ def test_an_import_shows_its_effect_on_queues(desk, own_shop, tmp_path):
     path.write_text(json.dumps({"policies": [policy]}))
     page = desk.open("", "Overview")
     page.get_by_role("button", name="Import definitions …").click()
-    page.get_by_role("dialog").get_by_label("File").set_input_files(path)
+    page.get_by_role("dialog").get_by_label("Definitions file").set_input_files(path)
     expect(effect(page)).to_contain_text("the length limit drops 3 messages")
 
 
