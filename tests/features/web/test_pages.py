@@ -326,7 +326,7 @@ def test_an_import_shows_first_what_it_would_change(desk, nodes, tmp_path):
         page.get_by_role("button", name="Export definitions").click()
     assert download.value.suggested_filename.startswith("definitions-")
     page.get_by_role("button", name="Import definitions …").click()
-    page.get_by_role("dialog").get_by_label("File").set_input_files(path)
+    page.get_by_role("dialog").get_by_label("Definitions file").set_input_files(path)
     expect(page.get_by_role("dialog")).to_contain_text("create vhost 'imported'")
     do(page, "Import")
     assert http(nodes[0], "DELETE", "/vhosts/imported")[0] == 204

@@ -45,7 +45,7 @@ export async function importDefinitions(reload) {
     body: (_, refresh) => html`<label>Definitions file <input type="file" accept=".json,application/json" required @change=${(/** @type {Event} */ event) => choose(event, refresh)} /></label>
       <label>Virtual host
         <select name="vhost">
-          <option value="">As named in the file</option>
+          <option value="">As named in the definitions</option>
           ${vhosts.map(({ name }) => html`<option value=${name}>${name}</option>`)}
         </select>
       </label>
