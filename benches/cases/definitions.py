@@ -7,6 +7,7 @@ from kit.http import http
 
 from ..brokers.broker import Layout, require
 from ..case import Case, Figures, Run, Target, timed
+from ..meter import cpu_s
 from .everyday import SYNC_MS
 
 
@@ -46,9 +47,10 @@ def imports(count: int, run: Run) -> Figures:
 
         broker.disk.set_delay(SYNC_MS)
         for name in ("import", "unchanged import"):
-            syncs = broker.disk.syncs()
+            syncs, cpu = broker.disk.syncs(), sum(map(cpu_s, broker.nodes))
             figures[f"{name}, s"] = timed(send)
             figures[f"{name}, syncs"] = broker.disk.syncs() - syncs
+            figures[f"{name}, CPU s"] = sum(map(cpu_s, broker.nodes)) - cpu
         queues = follower.http("/api/queues?columns=name", timeout_s=60)
         require(len(queues) == len(definitions["queues"]), f"only {len(queues)} queues exist")
     return figures

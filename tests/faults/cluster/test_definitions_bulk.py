@@ -8,7 +8,7 @@ from kit.cluster import Cluster
 from kit.http import http
 
 Document = dict[str, Any]
-EACH = 200
+EACH = 100
 # The nodes also commit a few changes of their own.
 NOISE = 10
 

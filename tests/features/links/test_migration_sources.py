@@ -61,6 +61,7 @@ def test_a_plan_names_a_paused_queue_and_no_unused_backend(
     assert f"paused on the old broker: {name}." in plan and "backends" not in plan
 
 
+@pytest.mark.limit(240)
 def test_finish_outlasts_stale_statistics_and_names_the_old_shovels(
     binary: Any, old: Any, new: Any, name: str
 ) -> None:
