@@ -26,7 +26,7 @@ def remote(binary, tmp_path_factory):
         assert http(node, "PUT", "/users/link", {"password": "s3cret", "tags": ""})[0] == 201
         everything = {"configure": ".*", "write": ".*", "read": ".*"}
         assert http(node, "PUT", "/permissions/%2F/link", everything)[0] == 201
-        yield node, f"amqps://link:s3cret@127.0.0.1:{port}", f"?cacertfile={authority.path}"
+        yield node, f"amqps://link:s3cret@127.0.0.1:{port}/%2F", f"?cacertfile={authority.path}"
 
 
 def publish(node, exchange, key):

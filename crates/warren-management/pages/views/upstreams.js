@@ -33,7 +33,7 @@ export function upstreams(context) {
       body: html`
         ${vhostField(undefined, vhosts)}
         <label>Name <input name="name" required autocomplete="off" /></label>
-        <label>URI <input name="uri" required autocomplete="off" spellcheck="false" placeholder="amqp://user:password@host" /></label>
+        <label>URI <input name="uri" required autocomplete="off" spellcheck="false" placeholder="amqp://user:password@host/vhost" /></label>
         ${tableField("Settings", "settings", SETTINGS)}
       `,
       action: "Add upstream",
