@@ -137,6 +137,7 @@ def test_a_plan_without_a_loss_causes_none(site):
     site.publish("jobs", 3)
     status, refusal = site.execute(plan, *request)
     assert (plan["losses"], status, len(refusal["preview"]["losses"]), site.ready("jobs")) == ([], 409, 1, 3)
+    assert site.execute({"plan": f"{plan['plan']}&force=true"}, *request)[0] == 201
 
 
 def test_only_one_of_several_concurrent_plans_runs(site):

@@ -179,6 +179,49 @@ def test_a_replaced_queue_invalidates_the_plan(vhost, method, route, body):
     assert (queue.drain(), target.drain(), len(queue.entries(search="old"))) == (["new", "newer"], [], 1)
 
 
+def test_a_move_to_an_exchange_depends_on_the_queues_that_it_reaches(vhost):
+    source, other = vhost.declare("source"), vhost.declare("other")
+    source.publish("job")
+
+    def bind(queue, key):
+        vhost.api("POST", f"/bindings/{vhost.name}/e/amq.direct/q/{queue}", {"routing_key": key})
+
+    body = {"to": {"exchange": "amq.direct", "routing_key": "work"}}
+    plan = preview(source, "move", body)
+    bind("other", "work")
+    status, response = http(vhost.node, "POST", f"{source.path}/move?plan={plan['plan']}", body)
+    assert (status, source.ready(), other.ready()) == (409, 1, 0)
+    bind("source", "unrelated")
+    execute(source, "move", body, response["preview"])
+    assert other.drain() == ["job"]
+
+
+def test_a_deletion_that_was_restorable_does_not_run_without_the_history(vhost):
+    queue = vhost.declare(history_ttl=None)
+    vhost.set_policy("jobs", {"history-ttl": 3_600_000})
+    queue.publish("job")
+    route = f"messages/{queue.browse()[0]['position']}"
+    plan = preview(queue, route, method="DELETE")
+    vhost.set_policy("jobs", None)
+    status, _ = http(vhost.node, "DELETE", f"{queue.path}/{route}?plan={plan['plan']}")
+    assert (plan["losses"], status, queue.ready()) == ([], 409, 1)
+
+
+def test_a_preview_does_not_search_a_message_that_the_user_may_not_read(vhost):
+    vhost.declare()
+    properties = {"headers": {"x-opt-delivery-time": 2**42}}
+    job = {"routing_key": "jobs", "payload": "secret", "payload_encoding": "string", "properties": properties}
+    vhost.api("POST", f"/exchanges/{vhost.name}/amq.default/publish", job)
+    scheduled = f"/queues/{vhost.name}/jobs/scheduled"
+    path = f"/warren/preview{scheduled}/{vhost.api('GET', scheduled)['messages'][0]['position']}"
+    user = vhost.add_user("blind", read="^$")
+    vhost.api("PUT", f"/users/{user}", {"password": "secret", "tags": "administrator"})
+    assert http(vhost.node, "GET", scheduled, user=f"{user}:secret")[0] == 401
+    for guess in "secret", "wrong":
+        assert vhost.api("DELETE", f"{path}?search={guess}", user=f"{user}:secret")["selected_count"] == 1
+    vhost.api("DELETE", f"/users/{user}")
+
+
 def test_an_erasure_and_a_replay_end_at_their_preview(vhost):
     queue = vhost.declare()
     queue.publish_and_purge("a", "b")

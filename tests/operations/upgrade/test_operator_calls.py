@@ -1,5 +1,6 @@
 """Operator calls in both directions between this build and the previous release."""
 
+import subprocess
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
@@ -82,6 +83,27 @@ def check_calls_on_a_leader(asked: Node, leader: Node) -> None:
     assert call(asked, "POST", f"{path}/move", {"to": {"routing_key": f"from-{leader.name}"}})["moved"] == 2
 
 
+def check_plans_on_an_old_leader(binary: Path, new: Node, old: Node) -> None:
+    queue = f"on-{old.name}"
+    with connect(old) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        publish(channel, queue, 6, tenant="d")
+    call(new, "PUT", "/queues/%2F/limited", {"durable": True, "arguments": {"x-max-length": 5}})
+
+    # Release 0.4.0 would ignore the filter, and move every message.
+    move = [str(binary), "move", queue, "--to", "limited", "--original-queue", "other"]
+    done = subprocess.run(
+        [*move, "--node", f"http://127.0.0.1:{old.http_port}"], capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, "requires a node of release" in done.stderr) == (1, True), done
+
+    path = f"/warren/preview/queues/%2F/{queue}"
+    warnings = call(new, "POST", f"{path}/move", {"to": {"routing_key": "limited"}})["warnings"]
+    assert any("may push messages out" in warning for warning in warnings), warnings
+    assert call(new, "POST", f"{path}/purge", {})["removes_data"]
+
+
 @pytest.mark.limit(300)
 def test_operator_calls_work_in_both_directions(binary: Path, previous_release: Path, tmp_path: Path) -> None:
     with small_cluster(previous_release, tmp_path) as cluster:
@@ -92,6 +114,7 @@ def test_operator_calls_work_in_both_directions(binary: Path, previous_release: 
         for asked, other in ((new, old), (old, new)):
             check_calls_on_all_nodes(asked, other)
             check_calls_on_a_leader(asked, other)
+        check_plans_on_an_old_leader(binary, new, old)
 
         for number, asked in enumerate((new, old), 1):
 

@@ -159,6 +159,11 @@ fn move_batches(arguments: &MoveArguments, path: &str) -> Result<(), Failure> {
     let api = arguments.connection.api()?;
     let (mut request, mut total) = (move_request(arguments), MoveResult::default());
     let plan = plan::approve(&api, WriteMethod::Post, path, &json!(request), Consent::Requested)?;
+    // A node without previews would ignore this filter, and move every message.
+    if arguments.original_queue.is_some() && plan.plan.is_empty() {
+        api.reject_missing(&arguments.location.path("queues", &arguments.queue))?;
+        return Err(Failure::Failed("--original-queue requires a node of release 0.5.0 or later".to_owned()));
+    }
     let (path, mut progress) = (plan::with_token(path, &plan), Progress::new());
     // Each request moves one batch of a long queue, and returns the position of the next batch.
     loop {

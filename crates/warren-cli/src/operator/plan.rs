@@ -42,6 +42,12 @@ impl Consent {
         }
         Ok(())
     }
+
+    /// Returns the path that runs a plan. A requested loss needs no new preview if traffic causes it only afterwards.
+    fn request_path(self, path: &str, plan: &Preview) -> String {
+        let is_forced = self == Self::Requested && !plan.plan.is_empty();
+        with_token(path, plan) + if is_forced { "&force=true" } else { "" }
+    }
 }
 
 /// Shows a request's plan on stderr, runs exactly that plan, and returns the response.
@@ -56,7 +62,7 @@ pub(crate) fn run(
     consent: Consent,
 ) -> Result<Value, Failure> {
     let plan = approve(api, method, path, body, consent)?;
-    api.request(method, &with_token(path, &plan), body).map_err(|failure| match failure {
+    api.request(method, &consent.request_path(path, &plan), body).map_err(|failure| match failure {
         Failure::NotFound { reason, .. } => Failure::NotFound { path: path.to_owned(), reason },
         other => other,
     })
@@ -111,4 +117,17 @@ pub(crate) fn with_token(path: &str, plan: &Preview) -> String {
 fn preview_path(path: &str) -> String {
     let rest = path.strip_prefix("/api/warren/").or_else(|| path.strip_prefix("/api/"));
     format!("/api/warren/preview/{}", rest.unwrap_or(path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_requested_loss_is_forced() {
+        let plan = Preview { plan: "a-0".to_owned(), ..Preview::default() };
+        assert_eq!(Consent::Requested.request_path("/x", &plan), "/x?plan=a-0&force=true");
+        assert_eq!(Consent::KeepData.request_path("/x?y=1", &plan), "/x?y=1&plan=a-0");
+        assert_eq!(Consent::Requested.request_path("/x", &Preview::default()), "/x");
+    }
 }

@@ -144,7 +144,9 @@ impl ApiRequest<'_> {
         if self.is_preview() {
             return Ok(Reply::document(&current.preview));
         }
-        let Some(accepted) = accepted else { return Box::pin(run(current)).await };
+        let Some(mut accepted) = accepted else { return Box::pin(run(current)).await };
+        // With `force`, the client also accepts a loss that traffic has caused since the preview.
+        accepted.has_losses |= self.flag("force");
         if accepted.covers(&token) {
             current.positions = accepted.positions;
             let pinned = current.pinned.clone();

@@ -65,7 +65,7 @@ impl ApiRequest<'_> {
             .await
     }
 
-    pub(super) fn browse_options(&self) -> Result<Browse, ApiError> {
+    fn browse_options(&self) -> Result<Browse, ApiError> {
         Ok(Browse {
             queue: QueueId(0),
             from: self.query_number("from")?.unwrap_or_default(),

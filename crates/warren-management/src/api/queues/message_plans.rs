@@ -7,11 +7,11 @@ use std::time::Duration;
 use axum::body::Bytes;
 use tokio::time::Instant;
 use warren_broker::admin::{
-    Browse, CountMessages, Counted, MessageState, Move, MoveTo, Purge, Selection, Subject,
+    Browse, CountMessages, Counted, MessageState, Move, MoveTo, Purge, RouteInfo, Selection, Subject,
 };
 use warren_types::dates::unix_ms;
 use warren_types::groups::GroupQuery;
-use warren_types::{FieldTable, QueueId, QueueSpec, UnixMillis};
+use warren_types::{Feature, FieldTable, QueueId, QueueSpec, UnixMillis};
 
 use super::groups::{audit_name, command_error};
 use crate::api::ApiRequest;
@@ -26,6 +26,8 @@ pub(super) const INCOMPLETE_COUNT: &str =
     "the count is incomplete, because it takes too long; more messages may be selected";
 const UNKNOWN_COUNT: &str =
     "the number of messages is unknown, because the queue's leader runs an older release";
+const UNENFORCED_LIMIT: &str = "the upgrade is not finalized; if a node of release 0.4.0 leads the source or the \
+    destination, the move does not stop at the length limit, and may push messages out";
 /// The parameters that differ between the requests of one plan.
 const BATCH_PARAMETERS: [&str; 4] = ["from", "until", "dry_run", "plan"];
 /// Maximum number of destinations whose capacity a preview checks.
@@ -118,15 +120,20 @@ impl ApiRequest<'_> {
             .check_move(self.broker_user().as_ref(), vhost, queue, request)
             .await
             .map_err(not_found)?;
-        let targets = match &request.to {
+        let (targets, pinned) = match &request.to {
             MoveTo::Exchange { name, routing_key } => {
-                self.admin.route(vhost, name, routing_key, &FieldTable::default()).map_err(not_found)?.queues
+                let route =
+                    self.admin.route(vhost, name, routing_key, &FieldTable::default()).map_err(not_found)?;
+                let pinned = if name.is_empty() {
+                    route.queues.clone()
+                } else {
+                    self.fixed_destinations(vhost, &route)
+                };
+                (route.queues, pinned)
             }
-            MoveTo::Origin => Vec::new(),
+            MoveTo::Origin => (Vec::new(), Vec::new()),
         };
-        // Some exchanges choose a queue for each message, so only a direct destination is a part of the plan.
-        let is_direct = matches!(&request.to, MoveTo::Exchange { name, .. } if name.is_empty());
-        let named = Vec::from_iter(targets.iter().filter(|_| is_direct).map(String::as_str).chain([queue]));
+        let named = Vec::from_iter(pinned.iter().map(String::as_str).chain([queue]));
         let mut plan = self.plan_for_queues(vhost, &named).await?;
         if !is_shown {
             return Ok(plan);
@@ -160,7 +167,32 @@ impl ApiRequest<'_> {
         for (name, count) in destinations.iter().take(DESTINATIONS_MAX) {
             self.check_capacity(&mut plan, vhost, name, *count).await;
         }
+        let is_limited = |name: &str| {
+            let settings = self.admin.effective_settings(vhost, name);
+            settings
+                .is_some_and(|settings| settings.max_length.is_some() || settings.max_length_bytes.is_some())
+        };
+        if self.admin.log_formats().enabled < Feature::Plans.log_format()
+            && destinations.iter().any(|(name, _)| is_limited(name))
+        {
+            plan.warn(UNENFORCED_LIMIT);
+        }
         Ok(plan)
+    }
+
+    /// Returns the destinations of a route that traffic does not change. Temporary queues come and go,
+    /// and some exchanges choose a queue for each message.
+    fn fixed_destinations(&self, vhost: &str, route: &RouteInfo) -> Vec<String> {
+        let has_choice = self.admin.exchanges(Some(vhost)).iter().any(|exchange| {
+            !matches!(exchange.kind.as_str(), "direct" | "fanout" | "topic" | "headers")
+                && route.path.iter().any(|step| step.source == exchange.name)
+        });
+        let is_lasting = |name: &str| {
+            self.admin.spec(vhost, name).is_some_and(|spec| spec.exclusive.is_none() && !spec.auto_delete)
+        };
+        let mut names = route.queues.clone();
+        names.retain(|name| !has_choice && is_lasting(name));
+        names
     }
 
     /// Warns if a destination cannot take all of its messages.
@@ -190,8 +222,19 @@ impl ApiRequest<'_> {
     ) -> Result<Plan, ApiError> {
         let mut plan = self.plan_for_queue(vhost, queue).await?;
         let id = self.admin.spec(vhost, queue).ok_or(ApiError::ObjectNotFound)?.id;
+        plan.depend_on(&self.admin.has_history(id));
         plan.positions = Extent::up_to_now(id, number).encode();
-        let one = Browse { from: number, count: 1, body_max: 0, ..self.browse_options()? };
+        // The query's `search` must not apply, because the caller may lack the permission to read the message.
+        let one = Browse {
+            queue: id,
+            from: number,
+            from_time: None,
+            count: 1,
+            search: Bytes::new(),
+            ignore_case: false,
+            body_max: 0,
+            scheduled_only: false,
+        };
         let found = self.admin.look(vhost, queue, one).await?.messages;
         match found.iter().find(|found| found.number == number) {
             Some(found) if found.state == state => {
@@ -221,6 +264,9 @@ impl ApiRequest<'_> {
             let scope = group.map(|key| format!(" from {}", audit_name(key))).unwrap_or_default();
             describe_selection(&mut plan, ["message", "messages"], &format!("to purge{scope}"));
             self.describe_removal(&mut plan, spec.id);
+            if is_uncounted(&plan) {
+                plan.lose("the purge removes an unknown number of messages, also those that arrive after this preview");
+            }
         }
         Ok(plan)
     }
@@ -314,10 +360,14 @@ impl ApiRequest<'_> {
 
 /// Describes the messages that a plan has counted. A plan that could not count them has a warning instead.
 pub(super) fn describe_selection(plan: &mut Plan, [one, many]: [&str; 2], action: &str) {
-    if !plan.preview.warnings.iter().any(|warning| warning == UNKNOWN_COUNT) {
+    if !is_uncounted(plan) {
         let noun = if plan.preview.selected_count == 1 { one } else { many };
         plan.preview.selected_description = Some(format!("{noun} {action}"));
     }
+}
+
+fn is_uncounted(plan: &Plan) -> bool {
+    plan.preview.warnings.iter().any(|warning| warning == UNKNOWN_COUNT)
 }
 
 pub(super) fn invalid_token() -> ApiError {
