@@ -1,5 +1,6 @@
 //! `warren migrate finish`: waits until every message has moved, and ends the migration.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -29,12 +30,14 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long `finish` waits if only the old broker's statistics lag. RabbitMQ's guide suggests refreshing them as
 /// rarely as every 60 seconds.
 const STATISTICS_TIMEOUT: Duration = Duration::from_secs(150);
+/// The time within which RabbitMQ refreshes its statistics, even at that interval.
+const STATISTICS_REFRESH: Duration = Duration::from_secs(65);
 
 /// Runs `warren migrate finish`.
 pub(super) fn run(api: &Api, accepts_uncounted: bool) -> Result<(), Failure> {
     let state = State::read(api)?;
     let (progress, summary) = if state.mode == Mode::Return {
-        let mut progress = wait_until_complete(api, Mode::Return, accepts_uncounted)?;
+        let mut progress = wait_until_complete(api, Mode::Return, accepts_uncounted, Duration::ZERO)?;
         // These clients may never have used the old broker, so they do not block the rollback.
         push_finding(
             &mut progress.left_behind,
@@ -80,7 +83,15 @@ pub(super) fn force(api: &Api) -> Result<(), Failure> {
 
 /// Waits until all messages have moved here, and accounts for them.
 fn drain(api: &Api, accepts_uncounted: bool) -> Result<Progress, Failure> {
-    let mut progress = wait_until_complete(api, Mode::Drain, accepts_uncounted)?;
+    let old = State::read(api)?.old;
+    let minimum = minimum_wait(&old.own_links()?, old.is_warren()?);
+    if !minimum.is_zero() {
+        print_stdout(&format!(
+            "The old broker's own links may hold messages. Waiting at least {} s for its statistics to count them.\n",
+            minimum.as_secs()
+        ));
+    }
+    let mut progress = wait_until_complete(api, Mode::Drain, accepts_uncounted, minimum)?;
     let state = State::read(api)?;
     let retained = Topics::find(&state.old, &RetainedArguments::default(), &state.retained)?.copy(api)?;
     let Accounts { table, unbalanced, exceptions } = Accounts::of(&state.links);
@@ -113,7 +124,19 @@ fn ensure_no_clients(state: &State) -> Result<(), Failure> {
     Err(Failure::Failed(format!("these clients still use the old broker: {}", join_names(&clients))))
 }
 
-fn wait_until_complete(api: &Api, mode: Mode, accepts_uncounted: bool) -> Result<Progress, Failure> {
+/// Returns how long after the last client has left the old broker's counts may still be too low. Only its statistics
+/// count a message that one of its own links holds unacknowledged, and only Warren's are always current.
+fn minimum_wait(own_links: &BTreeSet<String>, is_warren: bool) -> Duration {
+    if own_links.is_empty() || is_warren { Duration::ZERO } else { STATISTICS_REFRESH }
+}
+
+fn wait_until_complete(
+    api: &Api,
+    mode: Mode,
+    accepts_uncounted: bool,
+    minimum: Duration,
+) -> Result<Progress, Failure> {
+    let started = Instant::now();
     let is_forward = mode != Mode::Return;
     let settle = if is_forward { FORWARD_QUIET_PERIOD } else { ROLLBACK_QUIET_PERIOD };
     let mut complete_since = None;
@@ -130,6 +153,7 @@ fn wait_until_complete(api: &Api, mode: Mode, accepts_uncounted: bool) -> Result
         if is_forward {
             ensure_no_clients(&state)?;
         }
+        let is_refreshed = started.elapsed() >= minimum;
         let mut progress = Progress::read(api, &state)?;
         if accepts_uncounted {
             progress.accept_uncounted_nodes();
@@ -143,7 +167,7 @@ fn wait_until_complete(api: &Api, mode: Mode, accepts_uncounted: bool) -> Result
             return Err(finish_error(&progress, "some messages would be left behind"));
         }
         complete_since = progress.is_complete().then(|| complete_since.unwrap_or_else(Instant::now));
-        let is_settled = complete_since.is_some_and(|since| since.elapsed() >= settle);
+        let is_settled = is_refreshed && complete_since.is_some_and(|since| since.elapsed() >= settle);
         // Definitions are synced first, because moved messages may be dead-lettered through them, and again at
         // the end.
         let needs_sync = last_counts.is_none()
@@ -189,4 +213,17 @@ fn wait_until_complete(api: &Api, mode: Mode, accepts_uncounted: bool) -> Result
 fn finish_error(progress: &Progress, reason: &str) -> Failure {
     print_stdout(&bullet_list(&progress.problems()));
     Failure::Failed(format!("failed to finish the migration: {reason}; use `--force` to end it anyway"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rabbitmq_with_links_of_its_own_is_given_time_to_refresh_its_statistics() {
+        let links = BTreeSet::from(["Shovel own".to_owned()]);
+        assert!(minimum_wait(&links, false).as_secs() > 60);
+        assert!(minimum_wait(&links, true).is_zero());
+        assert!(minimum_wait(&BTreeSet::new(), false).is_zero());
+    }
 }

@@ -140,10 +140,14 @@ impl OldBroker {
         self.api.get(path).map_err(attribute_to_old_broker)
     }
 
+    pub(super) fn is_warren(&self) -> Result<bool, Failure> {
+        Ok(text(&self.get("/api/overview")?, "product_name") == "Warren")
+    }
+
     /// Refuses a Warren broker that is too old. It would convert AMQP 1.0 messages, and not export the state of its hash
     /// exchanges.
     pub(super) fn check_release(&self) -> Result<(), Failure> {
-        if text(&self.get("/api/overview")?, "product_name") != "Warren" {
+        if !self.is_warren()? {
             return Ok(());
         }
         let enabled = match self.api.get("/api/warren/upgrade") {
