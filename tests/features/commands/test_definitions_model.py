@@ -174,6 +174,25 @@ def test_a_vhost_gets_all_of_a_single_export_and_its_part_of_a_full_one(place, c
     assert (place.names("queues"), place.names("policies")) == ({"jobs", "ours"}, {"cap"})
 
 
+def test_lavinmqs_export_of_one_vhost_goes_into_another(place):
+    place("import", {"lavinmq_version": "2.0.0", "queues": [queue("jobs") | {"vhost": "staging"}]})
+    assert place.names("queues") == {"jobs"}
+
+
+def test_an_import_names_what_it_overwrites_without_a_terminal(place):
+    def document(tags, read):
+        rights = {"user": place.vhost, "vhost": place.vhost, "configure": "", "write": "", "read": read}
+        return {"users": [{"name": place.vhost, "password": "same", "tags": tags}], "permissions": [rights]}
+
+    try:
+        assert "overwrite" not in place("import", document("management", "a"), is_scoped=False).err
+        shown = place("import", document("administrator", "b"), is_scoped=False).err
+        assert f"overwrite user '{place.vhost}'" in shown and "administrator" in shown
+        assert f"overwrite permissions of user '{place.vhost}'" in shown
+    finally:
+        http(place.node, "DELETE", f"/users/{place.vhost}")
+
+
 def test_an_argument_without_an_effect_blocks_nothing(place):
     post = exchange("post", note="old")
     place.converge({"queues": [queue("jobs", ha_policy="all", note="old")], "exchanges": [post]})
@@ -227,6 +246,18 @@ def test_pruning_follows_the_messages_that_the_broker_sends(place, sender):
     assert place.names("queues") == {"jobs", "retry", "last"}
     place.client.publish_confirmed(1, "first", "", b"kept")
     assert place.client.get_all(1, "retry") == [b"kept"]
+
+
+def test_pruning_keeps_a_queue_that_another_vhost_federates_by_name(place):
+    place.converge({"queues": [queue("jobs"), queue("stale")]})
+    upstream = {"component": "federation-upstream", "name": "up", "value": {"uri": f"amqp:///{place.vhost}"}}
+    with Place(place.node, place.run) as downstream:
+        policies = [policy("^jobs", federation_upstream_set="all")]
+        queues = [queue("jobs"), queue("stale")]
+        downstream("apply", {"queues": queues, "policies": policies, "parameters": [upstream]})
+        done = place("apply", {"queues": [queue("new")]}, "--prune")
+        assert f"queue 'jobs' in vhost '{place.vhost}' is not pruned" in done.out
+        assert place.names("queues") == {"jobs", "new"}
 
 
 def test_pruning_deletes_a_dead_letter_queue_that_the_file_replaces(place):

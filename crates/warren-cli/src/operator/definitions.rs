@@ -1,5 +1,6 @@
 //! `warren definitions`: exports, imports, compares and applies definitions.
 
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -8,7 +9,7 @@ use super::api::{Failure, WriteMethod, encode};
 use super::apply::{ApplyArguments, DiffArguments, apply, diff};
 use super::manage::{file_error, read_definitions};
 use super::plan::{self, Consent};
-use super::plan_text::render;
+use super::plan_text::{render, render_overwrites};
 use super::{Connection, print_json};
 use crate::private_file::{make_private, write_private};
 
@@ -69,7 +70,14 @@ pub(crate) fn definitions(command: &Definitions) -> Result<(), Failure> {
                     connection.print(preview, |preview| render(&preview))
                 }
                 false => {
-                    plan::run(&api, WriteMethod::Post, path, &document, Consent::from_force(*force)).map(drop)
+                    let consent = Consent::from_force(*force);
+                    let plan = plan::approve(&api, WriteMethod::Post, path, &document, consent)?;
+                    // The command line does not show which users and permissions a file overwrites, so a script's
+                    // log must. A terminal has got the whole plan.
+                    if !std::io::stderr().is_terminal() {
+                        eprint!("{}", render_overwrites(&plan));
+                    }
+                    api.request(WriteMethod::Post, &plan::with_token(path, &plan), &document).map(drop)
                 }
             })
         }

@@ -18,7 +18,7 @@ pub(super) fn render(preview: &Preview) -> String {
         lines.push(format!("{} selected", preview.selected_count));
     }
     let has_selection = !lines.is_empty();
-    lines.extend(preview.overwrites.iter().map(|sentence| format!("overwrite {sentence}")));
+    lines.extend(overwrite_lines(preview));
     lines.extend(preview.groups.iter().flat_map(group_lines));
     let listed: u64 = preview.groups.iter().map(|group| group.queue_count).sum();
     match preview.queue_count.saturating_sub(listed) {
@@ -33,6 +33,14 @@ pub(super) fn render(preview: &Preview) -> String {
 
 pub(super) fn render_warnings(preview: &Preview) -> String {
     preview.warnings.iter().map(|warning| format!("warning: {}\n", escaped(warning))).collect()
+}
+
+pub(super) fn render_overwrites(preview: &Preview) -> String {
+    overwrite_lines(preview).map(|line| escaped(&line) + "\n").collect()
+}
+
+fn overwrite_lines(preview: &Preview) -> impl Iterator<Item = String> {
+    preview.overwrites.iter().map(|sentence| format!("overwrite {sentence}"))
 }
 
 fn group_lines(group: &PreviewGroup) -> Vec<String> {

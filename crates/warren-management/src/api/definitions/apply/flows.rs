@@ -3,12 +3,13 @@
 //! needed. Where the route depends on the message, every possible one counts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde_json::Value;
 use warren_broker::admin::{BindingInfo, ExchangeInfo, Pattern, PolicyInfo};
 use warren_broker::interfaces::links::{SHOVEL, UPSTREAM, UPSTREAM_PATTERN, UPSTREAM_SET};
 use warren_config::uri::AmqpUri;
-use warren_types::{FieldTable, table};
+use warren_types::{FieldTable, QueueSpec, table};
 
 use super::objects::{BindingKey, binding_key};
 use crate::api::definitions::hashing::routes_as;
@@ -21,6 +22,57 @@ pub(super) struct Link {
     pub(super) value: Value,
 }
 
+impl Link {
+    /// Whether a URI in the field `key` names `vhost`. One without a virtual host stands for `default`.
+    fn leads_to(&self, key: &str, default: &str, vhost: &str) -> bool {
+        let value = self.value.get(key).unwrap_or(&Value::Null);
+        let uris = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        let mut uris = uris.iter().filter_map(Value::as_str).filter_map(|uri| AmqpUri::parse(uri).ok());
+        uris.any(|uri| uri.vhost.as_deref().unwrap_or(default) == vhost)
+    }
+}
+
+/// Returns the queues of `vhost` that other virtual hosts federate through an upstream without a `queue`. Such an
+/// upstream uses the name of each federated queue.
+pub(super) fn upstream_queues(
+    vhost: &str,
+    links: &[(String, Link)],
+    policies: &[PolicyInfo],
+    queues_of: impl Fn(&str) -> Vec<Arc<QueueSpec>>,
+) -> BTreeSet<String> {
+    let upstreams = links.iter().filter(|(_, link)| {
+        link.component == UPSTREAM
+            && link.vhost != vhost
+            && link.value.get("queue").and_then(Value::as_str).is_none()
+            && link.leads_to("uri", &link.vhost, vhost)
+    });
+    let upstreams: Vec<_> = upstreams.collect();
+    let mut names = BTreeSet::new();
+    for policy in policies.iter().filter(|one| one.apply_to != "exchanges" && federates(one)) {
+        let named = text(&policy.definition, UPSTREAM);
+        let is_selected = upstreams.iter().any(|(name, link)| {
+            link.vhost == policy.vhost && named.is_none_or(|named| named == name.as_str())
+        });
+        if is_selected {
+            let (pattern, queues) = (pattern_of(policy), queues_of(&policy.vhost));
+            let matching = queues
+                .iter()
+                .filter(|queue| pattern.as_ref().is_none_or(|pattern| pattern.matches(&queue.name)));
+            names.extend(matching.map(|queue| queue.name.to_string()));
+        }
+    }
+    names
+}
+
+fn federates(policy: &PolicyInfo) -> bool {
+    [UPSTREAM, UPSTREAM_SET, UPSTREAM_PATTERN].iter().any(|key| policy.definition.contains_key(key))
+}
+
+/// `None` matches everything. Unlike a permission, so does a policy with an empty pattern.
+fn pattern_of(policy: &PolicyInfo) -> Option<Pattern> {
+    Pattern::compile(&policy.pattern).ok().filter(|_| !policy.pattern.is_empty())
+}
+
 /// A virtual host as it would be after pruning.
 pub(super) struct Remaining<'a> {
     pub(super) vhost: &'a str,
@@ -29,6 +81,8 @@ pub(super) struct Remaining<'a> {
     pub(super) exchanges: Vec<&'a ExchangeInfo>,
     pub(super) policies: Vec<&'a PolicyInfo>,
     pub(super) links: Vec<&'a Link>,
+    /// The queues from which the federated queues of other virtual hosts consume.
+    pub(super) upstream_queues: &'a BTreeSet<String>,
 }
 
 /// The routes of a virtual host: those that exist, and those that the file lists.
@@ -67,6 +121,7 @@ impl Needed {
             flows.extend(self.add_link(link, remaining.vhost));
         }
         self.add_upstreams(remaining);
+        self.queues.extend(remaining.upstream_queues.iter().cloned());
         let mut seen = BTreeSet::new();
         while let Some(flow @ (exchange, key)) = flows.pop() {
             if exchange.is_empty() {
@@ -87,13 +142,7 @@ impl Needed {
     /// Adds the ends of a link that are in `vhost`, and returns what it publishes there.
     fn add_link<'a>(&mut self, link: &'a Link, vhost: &str) -> Option<Flow<'a>> {
         let field = |key: &str| link.value.get(key).and_then(Value::as_str);
-        let is_in_vhost = |key: &str, default: &str| {
-            let value = link.value.get(key).unwrap_or(&Value::Null);
-            let uris = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-            let mut uris = uris.iter().filter_map(Value::as_str).filter_map(|uri| AmqpUri::parse(uri).ok());
-            uris.any(|uri| uri.vhost.as_deref().unwrap_or(default) == vhost)
-        };
-        if link.component == UPSTREAM && is_in_vhost("uri", &link.vhost) {
+        if link.component == UPSTREAM && link.leads_to("uri", &link.vhost, vhost) {
             self.queues.extend(field("queue").map(str::to_owned));
             self.exchanges.extend(field("exchange").map(str::to_owned));
         }
@@ -102,7 +151,7 @@ impl Needed {
         }
         let mut published = None;
         for end in ["src", "dest"] {
-            let is_here = is_in_vhost(&format!("{end}-uri"), "/");
+            let is_here = link.leads_to(&format!("{end}-uri"), "/", vhost);
             // A shovel declares its queues, so they would return at once.
             if is_here || link.vhost == vhost {
                 let own = |name: &str| link.value.get(format!("{end}-{name}")).and_then(Value::as_str);
@@ -151,9 +200,7 @@ fn setting_flows<'a>(remaining: &Remaining<'a>, routes: &Routes<'a>) -> Vec<Flow
         let definition = &policy.definition;
         flows.extend(text(definition, EXCHANGE).map(|exchange| (exchange, text(definition, KEY))));
         flows.extend(text(definition, ALTERNATE).map(|exchange| (exchange, None)));
-        // Unlike a permission, a policy with an empty pattern matches everything.
-        patterns
-            .push((Pattern::compile(&policy.pattern).ok().filter(|_| !policy.pattern.is_empty()), policy));
+        patterns.push((pattern_of(policy), policy));
     }
     let matching = |name: &str| -> Vec<&'a PolicyInfo> {
         let is_match =
@@ -179,12 +226,9 @@ fn setting_flows<'a>(remaining: &Remaining<'a>, routes: &Routes<'a>) -> Vec<Flow
     }
     for exchange in remaining.exchanges.iter().copied() {
         flows.extend(text(&exchange.arguments, ALTERNATE).map(|alternate| (alternate, None)));
-        let is_federated = matching(&exchange.name).iter().any(|policy| {
-            matches!(policy.apply_to.as_str(), "all" | "exchanges")
-                && [UPSTREAM, UPSTREAM_SET, UPSTREAM_PATTERN]
-                    .iter()
-                    .any(|key| policy.definition.contains_key(key))
-        });
+        let is_federated = matching(&exchange.name)
+            .iter()
+            .any(|policy| matches!(policy.apply_to.as_str(), "all" | "exchanges") && federates(policy));
         // An upstream sends only what is bound here, so a file that binds the exchange decides what it receives.
         if is_federated && !routes.bindings_of(&exchange.name).any(|(_, is_listed)| is_listed) {
             flows.push((exchange.name.as_str(), None));

@@ -11,7 +11,7 @@ use warren_broker::admin::{
 use warren_broker::interfaces::links::PURPOSE_ARGUMENT;
 use warren_types::{FieldTable, QueueSpec};
 
-use super::flows::{Link, Needed, Remaining, Routes};
+use super::flows::{Link, Needed, Remaining, Routes, upstream_queues};
 use super::objects::{BindingKey, binding_key};
 use super::removals::Removals;
 use crate::api::ApiRequest;
@@ -32,6 +32,7 @@ struct Existing {
     parameters: Vec<Parameter>,
     /// The links of all virtual hosts, with their names.
     links: Vec<(String, Link)>,
+    upstream_queues: BTreeSet<String>,
 }
 
 /// The objects that a document has entries for.
@@ -61,16 +62,16 @@ impl ApiRequest<'_> {
         let policies = [false, true].map(|operator| self.admin.policies(Some(vhost), operator)).concat();
         let mut parameters = self.vhost_parameters(Some(vhost));
         parameters.retain(|parameter| parameter.component != OPERATOR_POLICY);
-        let links =
+        let links: Vec<(String, Link)> =
             self.admin.parameters().iter().filter_map(|one| Some((one.name.clone(), link(one)?))).collect();
-        let vhost = vhost.to_owned();
+        let (vhost, all_policies) = (vhost.to_owned(), self.admin.policies(None, false));
         offload_regex_search(move || {
             let (queues, bindings) = (reader.queue_specs(Some(&vhost)), reader.bindings(Some(&vhost)));
-            prune(
-                &Existing { vhost, queues, exchanges, bindings, policies, parameters, links },
-                &listed,
-                &pattern,
-            )
+            let upstream_queues =
+                upstream_queues(&vhost, &links, &all_policies, |other| reader.queue_specs(Some(other)));
+            let existing =
+                Existing { vhost, queues, exchanges, bindings, policies, parameters, links, upstream_queues };
+            prune(&existing, &listed, &pattern)
         })
         .await
     }
@@ -136,6 +137,7 @@ fn remaining<'a>(existing: &'a Existing, listed: &'a Listed, removals: &Removals
         exchanges: exchanges.chain(listed.exchanges.values()).collect(),
         policies: policies.chain(listed.policies.values()).collect(),
         links: links.map(|(_, link)| link).chain(listed.parameters.values().flatten()).collect(),
+        upstream_queues: &existing.upstream_queues,
     }
 }
 

@@ -11,7 +11,7 @@ use crate::request::body::Object;
 
 /// The lists that a virtual host's definitions can have.
 pub(super) const VHOST_LISTS: [&str; 5] = ["exchanges", "policies", "parameters", "queues", "bindings"];
-/// The lists whose entries name no virtual host in any export of a single one.
+/// The lists whose entries name no virtual host in RabbitMQ's export of a single one.
 const TOPOLOGY_LISTS: [&str; 3] = ["exchanges", "queues", "bindings"];
 
 /// Restricts the document to `scope`. Without one, the export of a single virtual host returns to that virtual host,
@@ -40,16 +40,18 @@ pub(super) fn resolve(
     Ok((skipped > 0).then(|| format!("entries outside vhost '{vhost}' are skipped ({skipped})")))
 }
 
-/// Older exports have no format field, and name their virtual host in policies and parameters only.
+/// Older exports have no format field, and name their virtual host in policies and parameters only. LavinMQ names it in
+/// every entry.
 fn is_single_vhost(document: &Map<String, Value>, body: &Object) -> bool {
     if let Some(format) = body.get("rabbitmq_definition_format") {
         return format == "single_virtual_host";
     }
     let has_topology = TOPOLOGY_LISTS.iter().any(|name| !list(document, name).is_empty());
+    let names_topology = !named_vhosts(document, &TOPOLOGY_LISTS).is_empty();
+    let is_older_export = !names_topology && (has_topology || body.get("rabbit_version").is_some());
     ["vhosts", "users"].iter().all(|list| body.get(list).is_none())
-        && named_vhosts(document, &TOPOLOGY_LISTS).is_empty()
         && named_vhosts(document, &VHOST_LISTS).len() <= 1
-        && (has_topology || body.get("rabbit_version").is_some())
+        && (is_older_export || body.get("lavinmq_version").is_some())
 }
 
 fn named_vhosts<'a>(document: &'a Map<String, Value>, lists: &[&str]) -> BTreeSet<&'a str> {
