@@ -77,7 +77,7 @@ pub(crate) fn definitions(command: &Definitions) -> Result<(), Failure> {
                     if !std::io::stderr().is_terminal() {
                         eprint!("{}", render_overwrites(&plan));
                     }
-                    api.request(WriteMethod::Post, &plan::with_token(path, &plan), &document).map(drop)
+                    api.request(WriteMethod::Post, &consent.request_path(path, &plan), &document).map(drop)
                 }
             })
         }

@@ -44,7 +44,7 @@ impl Consent {
     }
 
     /// Returns the path that runs a plan. A requested loss needs no new preview if traffic causes it only afterwards.
-    fn request_path(self, path: &str, plan: &Preview) -> String {
+    pub(crate) fn request_path(self, path: &str, plan: &Preview) -> String {
         let is_forced = self == Self::Requested && !plan.plan.is_empty();
         with_token(path, plan) + if is_forced { "&force=true" } else { "" }
     }
