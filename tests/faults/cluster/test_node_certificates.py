@@ -58,7 +58,8 @@ def test_a_new_host_joins_with_the_command_that_its_refusal_prints(binary, tmp_p
         assert http(second, "PUT", "/warren/admitted-hosts/not%20a%20host")[0] == 400
         assert second.ask("nodes", "admit", "Spare.Example") == (0, "")
         assert first.ask("nodes", "admitted") == (0, "spare.example\n")
-        assert first.ask("nodes", "revoke", "spare.example") == (0, "")
+        status, output = first.ask("nodes", "revoke", "spare.example")
+        assert status == 0 and "a certificate for 'spare.example' is refused" in output, output
         assert second.ask(*command.split()) == (0, "")
         newcomer.wait_ready()
 
