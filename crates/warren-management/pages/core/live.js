@@ -15,11 +15,20 @@ const STREAM_RETRY_MS = 60_000;
 
 /** @typedef {[path: (string | number)[], value?: unknown]} Change */
 
-/**
+/** Returns the changed document, and leaves the original as it is. A dialog keeps the row that it was opened for,
+ * and changes address rows by index, so a change in place could turn that row into another object.
  * @param {any} document
  * @param {Change[]} changes
  */
 export function apply(document, changes) {
+  const copies = new Set();
+  /** @param {any} part */
+  const writable = (part) => {
+    if (copies.has(part)) return part;
+    const copy = Array.isArray(part) ? [...part] : { ...part };
+    copies.add(copy);
+    return copy;
+  };
   let root = document;
   for (const change of changes) {
     const [path, value] = change;
@@ -28,7 +37,8 @@ export function apply(document, changes) {
       root = value;
       continue;
     }
-    const parent = path.slice(0, -1).reduce((inner, part) => inner[part], root);
+    root = writable(root);
+    const parent = path.slice(0, -1).reduce((inner, part) => (inner[part] = writable(inner[part])), root);
     if (change.length === 1) delete parent[last];
     else parent[last] = value;
   }
