@@ -73,6 +73,8 @@ async function apiError(response) {
  * @returns {Promise<string>} the response body
  */
 async function request(method, path, body, headers = {}) {
+  // The browser would resolve such a segment, even a percent-encoded one, and send the request to another object.
+  if (/^[^?]*\/\.\.?(\/|\?|$)/.test(path)) throw new ApiError(400, 'A browser cannot address the names "." and "..". Use the command line.');
   const response = await fetch(`api${path}`, {
     method,
     headers: { ...HEADERS, "content-type": "application/json", ...headers },

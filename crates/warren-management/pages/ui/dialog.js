@@ -51,6 +51,11 @@ export function openDialog({ title, body = [], summary, ignoresEnter = () => fal
       isBusy = false;
       draw();
     };
+    // An error belongs to the values that were submitted.
+    const edit = () => {
+      failed = "";
+      draw();
+    };
     /** @param {KeyboardEvent} event */
     const checkEnter = (event) => {
       if (event.key === "Enter" && event.target instanceof HTMLInputElement && event.target.name !== "confirmation" && ignoresEnter()) event.preventDefault();
@@ -60,11 +65,11 @@ export function openDialog({ title, body = [], summary, ignoresEnter = () => fal
       const values = form ? valuesOf(form) : {};
       const isConfirmed = confirmation === "" || values.confirmation === confirmation;
       render(
-        html`<form @submit=${submit} @input=${draw} @keydown=${checkEnter}>
+        html`<form @submit=${submit} @input=${edit} @keydown=${checkEnter}>
           <h2>${title}</h2>
           <div class="fields">${typeof body === "function" ? body(values, draw) : body}</div>
           ${summary && form ? html`<div class="summary">${summary(values, draw)}</div>` : nothing}
-          ${confirmation ? html`<label>Type <code>${confirmation}</code> to confirm<input name="confirmation" autocomplete="off" /></label>` : nothing}
+          ${confirmation ? html`<label><span>Type <code>${confirmation}</code> to confirm</span><input name="confirmation" autocomplete="off" /></label>` : nothing}
           <p class="failed" role="alert">${failed}</p>
           <footer>
             <button type="button" class="quiet" @click=${() => dialog.close()}>Cancel</button>

@@ -2,7 +2,7 @@
 // The dialog for a change that has a plan: it previews the request, shows the plan, and runs exactly that plan.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
-import { ApiError, send } from "../core/api.js";
+import { ApiError, get, send } from "../core/api.js";
 import { count, escapeInvisible, formatValue, plural } from "../core/format.js";
 import { stringify } from "../core/json.js";
 import { errorMessage, openDialog } from "./dialog.js";
@@ -18,6 +18,7 @@ import { notice } from "./parts.js";
 /**
  * @typedef {object} PlanOptions
  * @property {(values: Values) => Request | null} request the change, or `null` while the form is incomplete
+ * @property {boolean} [isEdit] whether the request's path must still exist, because a PUT would create a deleted object again
  * @property {(refresh: () => void) => unknown} [progress] replaces the plan unless it returns `null`
  * @property {boolean} [requested] whether the loss is the purpose of the action, so that it needs no checkbox; by default, `danger`
  * @property {(execute: (request?: Request) => Promise<any>, values: Values, preview: Preview) => Promise<unknown>} [run] `execute` sends a request with the plan's token
@@ -56,6 +57,8 @@ export function openPlanDialog(options) {
       if (!preview) throw live.retry();
       const execute = ([method, path, body, headers] = current) => send(method, withPlan(path, preview), body, headers);
       try {
+        // The token covers a deletion after this check.
+        if (options.isEdit) await get(current[1]);
         return await run(execute, values, preview);
       } catch (error) {
         if (error instanceof ApiError && error.preview) live.replace(error.preview);
@@ -76,9 +79,9 @@ export function renderPlan({ selected_count = 0, selected = [], selected_descrip
   const list = (severity, title, sentences) => (sentences.length ? html`<div class="warnings">${notice(severity, title, sentences.map((sentence) => html`<span>${escapeInvisible(sentence)}</span>`))}</div>` : nothing);
   return html`<section class="preview" aria-label="Plan and effect on queues">
     ${selected_description ? html`<p class="selected" role="status"><b>${count(selected_count)}</b> ${escapeInvisible(selected_description)}</p>` : nothing}
-    ${!selected_description && (selected_count || selected.length) ? html`<p class="selected"><b>${count(selected_count)} selected</b>${selected.length ? `: ${names(selected, selected_count, selected.length)}` : ""}</p>` : nothing}
     ${removes_data && !losses.length ? list("bad", "Data can be lost", others) : [list("bad", removes_data ? "Data can be lost" : "Losses", losses), list("warn", "Check before you continue", others)]}
     ${list("warn", "Overwrites", overwrites)}
+    ${!selected_description && (selected_count || selected.length) ? html`<p class="selected"><b>${count(selected_count)} selected</b>${selected.length ? `: ${names(selected, selected_count, selected.length)}` : ""}</p>` : nothing}
     ${groups.map(renderGroup)}
     ${groups.length || selected_count || selected_description || warnings.length || overwrites.length ? nothing : html`<p class="note">No queue is affected.</p>`}
     ${unlisted > 0 ? html`<p class="note">Other changes affect ${plural(unlisted, "more queue")}.</p>` : nothing}

@@ -40,6 +40,7 @@ export async function moveDialog(action, { path, selected, filter, listed }) {
   /** @param {Record<string, string>} values */
   const bodyOf = ({ queue, exchange = "", key, origin, delayed }) => {
     if (action !== "Return" && !queue && !exchange) throw new Error("Enter a destination queue or exchange.");
+    if (queue && exchange) throw new Error("Enter a destination queue or an exchange, not both.");
     const to = action === "Return" ? { to_origin: true } : { to: { exchange: queue ? "" : exchange, routing_key: queue || key } };
     return { ...(first ? { positions: found.map(({ position }) => position) } : filter), ...to, original_queue: origin || undefined, copy, include_delayed: delayed === "on" };
   };

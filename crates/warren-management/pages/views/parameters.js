@@ -41,6 +41,7 @@ async function edit(context, item) {
     `,
     action: "Save",
     request,
+    isEdit: Boolean(item),
     done: "Parameter saved",
   });
   if (succeeded) context.reload();

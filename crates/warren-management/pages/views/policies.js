@@ -70,6 +70,7 @@ export function policies(context) {
       },
       action: policy ? "Save" : "Add policy",
       request: (values) => ((policy || values.name) && values.pattern && values.definition ? request(values) : null),
+      isEdit: Boolean(policy),
       done: "Policy saved",
     });
     if (succeeded) context.reload();

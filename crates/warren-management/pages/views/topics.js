@@ -34,6 +34,7 @@ async function edit(context, users, permission) {
       const { user = "", vhost = "/", exchange = "" } = permission ?? chosen;
       return exchange && write !== undefined ? ["PUT", path("topic-permissions", vhost, user, exchange), { exchange, write, read }, permission ? {} : ONLY_NEW] : null;
     },
+    isEdit: Boolean(permission),
     done: "Topic permission saved",
   });
   if (succeeded) context.reload();

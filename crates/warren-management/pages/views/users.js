@@ -61,6 +61,13 @@ export function users(context) {
       title: `Edit ${user.name}`,
       body: userFields(user),
       request: (values) => (values.password === undefined ? null : ["PUT", path("users", user.name), userBody(values, user)]),
+      // The API keeps a password only if it receives its hash. The read also fails for a user that has been deleted.
+      run: async (execute, { password }) => {
+        const { password_hash, hashing_algorithm } = await get(path("users", user.name));
+        if (password || password_hash === user.password_hash) return execute();
+        user = { ...user, password_hash, hashing_algorithm };
+        throw new Error("The password has changed since this dialog opened, so nothing was saved. Save again to keep the new password.");
+      },
       action: "Save",
       done: "User saved",
     });
@@ -94,6 +101,7 @@ export function users(context) {
         `;
       },
       request: ({ vhost, configure, write, read }) => (vhost === undefined ? null : ["PUT", path("permissions", vhost, user.name), { configure, write, read }]),
+      isEdit: Boolean(permission),
       action: "Save",
       done: "Permissions saved",
     });

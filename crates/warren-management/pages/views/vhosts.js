@@ -33,7 +33,7 @@ export function vhosts(context) {
       done: vhost ? "Virtual host saved" : "Virtual host added",
     };
     const succeeded = await (vhost
-      ? openPlanDialog({ ...options, request: (values) => (values.type ? ["PUT", path("vhosts", vhost.name), metadata(values)] : null) })
+      ? openPlanDialog({ ...options, isEdit: true, request: (values) => (values.type ? ["PUT", path("vhosts", vhost.name), metadata(values)] : null) })
       : openDialog({ ...options, run: (values) => send("PUT", path("vhosts", values.name ?? ""), metadata(values), ONLY_NEW) }));
     if (succeeded) context.reload();
   };
