@@ -187,6 +187,8 @@ def test_a_diverged_node_is_rebuilt_and_its_messages_are_recovered(small, binary
         confirmed(outdated, [b"later"])
         diverged.start()
         assert "start it with an empty one" in problems.reported(outdated, "diverged", "n1")["cure"]
+        # The third node's replicas need the votes or reports of both others to recover.
+        problems.cleared(reverted, "reverted_disk")
         old = rebuild(diverged)
         problems.cleared(outdated, "diverged", "under_replicated", "not_ready", "node_leaving")
 
