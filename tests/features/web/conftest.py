@@ -14,6 +14,14 @@ from playwright.sync_api import expect, sync_playwright
 
 # What the browser would ask of the rest of the world.
 QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]
+# The address bar's popups would cost a second of CPU for each window. This list replaces Playwright's own, so
+# it repeats the features that would disturb a test or use the network.
+DISABLED_FEATURES = (
+    "WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,InitialWebUI,PreloadTopChromeWebUI,"
+    "AvoidUnnecessaryBeforeUnloadCheckSync,AvoidCorsURLLoaderRestartOnRedirect,DestroyProfileOnBrowserClose,"
+    "HttpsUpgrades,HttpsFirstBalancedModeAutoEnable,PaintHolding,ThirdPartyStoragePartitioning,LensOverlay,"
+    "MediaRouter,OptimizationHints,NetworkTimeServiceQuerying,AimEnabled,PreconnectToSearch"
+)
 DESK, PHONE = {"width": 1440, "height": 900}, {"width": 390, "height": 844}
 # Where axe-core is: warren.sh installs it.
 AXE = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "web"
@@ -27,7 +35,9 @@ def chromium():
         pytest.skip("no chromium: install Debian's package `chromium` or set CHROMIUM")
     expect.set_options(timeout=20_000)
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=path, args=QUIET)
+        browser = playwright.chromium.launch(
+            executable_path=path, args=[*QUIET, f"--disable-features={DISABLED_FEATURES}"]
+        )
         yield browser
         browser.close()
 
