@@ -27,6 +27,7 @@ mod wal;
 pub use bodies::Pace;
 pub use error::{StoreError, reports_corruption};
 pub use failure::Failure;
+pub use log::inline_writer::InlineWriter;
 pub use log::{GroupLog, LogEntry, WriteCallback};
 pub use options::StoreOptions;
 pub use replica::Replica;

@@ -15,7 +15,7 @@ use crate::{StoreError, StoreOptions};
 
 /// A log writer without a thread, driven by the simulator.
 pub struct LogWriter {
-    writer: Writer,
+    writer: Arc<Writer>,
     batch: Vec<Task>,
 }
 
@@ -68,8 +68,8 @@ pub fn open(
     let rocks = Arc::new(Rocks::open(dir, &options)?);
     let wal = open_wal(log, &rocks, &options)?;
     let bodies = NodeBodies::recover(&rocks, &options)?;
-    let writer = writer(rocks, wal, &options);
-    let store = Store::assemble(&writer, None, bodies, &options);
+    let writer = Arc::new(writer(rocks, wal, &options));
+    let store = Store::assemble(Arc::clone(&writer), None, bodies, &options);
     Ok((store, LogWriter { writer, batch: Vec::new() }))
 }
 

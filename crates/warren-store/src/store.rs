@@ -49,6 +49,7 @@ pub(crate) struct Inner {
     logs: Logs,
     replicas: RankedMutex<BTreeMap<ShardId, Arc<ReplicaInner>>>,
     pub(crate) written: Arc<WriteStats>,
+    pub(crate) writer: Arc<Writer>,
     /// The writer thread.
     thread: Mutex<Option<JoinHandle<()>>>,
     reclaimer: Reclaimer,
@@ -107,11 +108,11 @@ impl Store {
             .name("log-writer".to_owned())
             .spawn(move || on_thread.run())
             .map_err(|error| StoreError::Disk { what: "start the log writer", reason: error.to_string() })?;
-        Ok(Self::assemble(&writer, Some(thread), bodies, &options))
+        Ok(Self::assemble(writer, Some(thread), bodies, &options))
     }
 
     pub(crate) fn assemble(
-        writer: &Writer,
+        writer: Arc<Writer>,
         thread: Option<JoinHandle<()>>,
         bodies: NodeBodies,
         options: &StoreOptions,
@@ -123,6 +124,7 @@ impl Store {
             logs: Arc::clone(&writer.logs),
             replicas: RankedMutex::new(Rank::Replicas, BTreeMap::new()),
             written: Arc::clone(&writer.written),
+            writer,
             thread: Mutex::new(thread),
             reclaimer,
             bodies,
@@ -465,6 +467,7 @@ pub(crate) fn writer(rocks: Arc<Rocks>, wal: Wal, options: &StoreOptions) -> Wri
         written,
         tail_limit: options.tail_bytes,
         write_progress,
+        batch_lock: Mutex::default(),
     }
 }
 

@@ -16,6 +16,7 @@ mod pipe;
 mod plugin_listeners;
 mod runtime;
 mod server;
+mod spare_workers;
 mod supervisor;
 
 use std::ffi::OsString;

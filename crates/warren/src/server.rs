@@ -30,6 +30,7 @@ use crate::detach::{self, PidFile};
 use crate::file_budget;
 use crate::kubernetes;
 use crate::plugin_listeners::PluginListeners;
+use crate::spare_workers::SpareWorkers;
 use crate::supervisor::Supervisor;
 
 /// The exit code for an invalid configuration (sysexits' `EX_CONFIG`), after which a supervisor should not
@@ -81,8 +82,10 @@ fn start(loaded: LoadedConfig, arguments: &Arguments) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    let spare = SpareWorkers::start(runtime.handle());
     runtime.spawn(crate::allocator::return_freed_memory());
-    let outcome = runtime.block_on(run_node(loaded, arguments));
+    let outcome = runtime.block_on(run_node(loaded, arguments, &spare));
+    drop(spare);
     // A blocking task that hangs on a failed disk must not prevent the exit.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     match outcome {
@@ -166,7 +169,7 @@ impl Failure {
 }
 
 /// Runs the node until SIGTERM, SIGINT or a failure.
-async fn run_node(loaded: LoadedConfig, arguments: &Arguments) -> Result<(), Failure> {
+async fn run_node(loaded: LoadedConfig, arguments: &Arguments, spare: &SpareWorkers) -> Result<(), Failure> {
     let mut signals = Signals::new().map_err(Failure::Signals)?;
     let mut config = loaded.config;
     log_startup(&config, loaded.file.as_deref());
@@ -275,6 +278,7 @@ async fn run_node(loaded: LoadedConfig, arguments: &Arguments) -> Result<(), Fai
     loaded.data_dir.record().map_err(Failure::DataDirectory)?;
     plugins.clear_suspension().map_err(Failure::DataDirectory)?;
     let _pid_file = PidFile::create();
+    node.enable_inline_log_writes(spare.is_quiet(), spare.blocked_nanos());
     // Until the import has finished, clients wait in the listen backlog and the HTTP API responds with 503.
     if let Some(required) = required {
         let failed = tokio::select! {

@@ -8,6 +8,7 @@ pub(crate) mod identity;
 mod opening;
 mod peer_service;
 mod private_files;
+mod quiet_log;
 pub mod renewal;
 pub(crate) mod resource_watch;
 mod restore;
@@ -16,6 +17,7 @@ mod store_rebuild;
 mod timeline;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -295,6 +297,13 @@ impl Node {
             connections: TaskTracker::new(),
         };
         Ok((started, services))
+    }
+
+    /// Writes the log on the async runtime instead of the log writer thread while `is_quiet` is true, that
+    /// is, while one worker handles the whole load. `waited` accumulates the nanoseconds that the worker
+    /// spends waiting for the disk.
+    pub fn enable_inline_log_writes(&self, is_quiet: watch::Receiver<bool>, waited: Arc<AtomicU64>) {
+        tokio::spawn(quiet_log::write(self.store.inline_writer(), is_quiet, waited));
     }
 
     /// Waits until the cluster has formed and this node's copy of the catalogue is up to date. This requires

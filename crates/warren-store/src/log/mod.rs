@@ -3,6 +3,7 @@
 //! writes the changes of all groups together.
 
 mod bursts;
+pub(crate) mod inline_writer;
 pub(crate) mod tail;
 pub(crate) mod watchdog;
 pub(crate) mod writer;

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -25,7 +26,7 @@ const BATCH_BYTES: usize = 4 << 20;
 const LAZY_TASKS_MAX: usize = 256;
 
 /// Idle time after which the last write is sealed.
-const SEAL_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
+pub(crate) const SEAL_IDLE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A change to a group's log.
 #[derive(Debug)]
@@ -78,6 +79,9 @@ pub(crate) struct Task {
 /// A callback that is called once, when the queue has capacity or the store has closed. It must not block.
 pub(crate) type Callback = Box<dyn FnOnce() + Send>;
 
+/// The inline writer's waker, or `None` while the inline writer is handling the previous wake-up.
+struct InlineWaker(Option<Waker>);
+
 #[derive(Default)]
 struct QueueState {
     tasks: VecDeque<Task>,
@@ -86,6 +90,8 @@ struct QueueState {
     urgent: bool,
     closed: bool,
     capacity_waiters: Vec<Callback>,
+    /// The task that is woken for urgent changes instead of the writer thread.
+    inline_writer: Option<InlineWaker>,
     /// The mean write latency, from when the writer thread becomes idle until the next urgent change.
     idle_latency: Option<Duration>,
     bursts: Bursts,
@@ -94,9 +100,9 @@ struct QueueState {
 }
 
 impl QueueState {
-    /// Returns whether the writer has work to do.
-    fn has_work(&self) -> bool {
-        self.closed || self.urgent
+    /// Returns whether the writer thread has work to do.
+    fn is_for_thread(&self) -> bool {
+        self.closed || (self.urgent && self.inline_writer.is_none())
     }
 }
 
@@ -165,11 +171,39 @@ impl Queue {
         waiting.urgent |= !task.work.is_lazy() || waiting.tasks.len() >= LAZY_TASKS_MAX;
         waiting.bytes = waiting.bytes.saturating_add(task.bytes);
         waiting.tasks.push_back(task);
-        // If the queue was urgent before, the thread is already awake, or waits for the rest of a burst.
-        if waiting.urgent && !was_urgent {
-            self.work.notify_one();
+        if waiting.urgent {
+            match &mut waiting.inline_writer {
+                Some(InlineWaker(waker)) => {
+                    let called = waker.take();
+                    drop(waiting);
+                    called.into_iter().for_each(Waker::wake);
+                }
+                // The thread is already awake, or waits for the rest of a burst.
+                None if was_urgent => {}
+                None => _ = self.work.notify_one(),
+            }
         }
         None
+    }
+
+    /// Registers the calling task to be woken for urgent changes in place of the writer thread, until
+    /// [`Queue::resume_thread`] is called. Resolves to true when urgent changes are pending, and to false
+    /// once the queue is closed.
+    pub(crate) fn poll_urgent(&self, context: &Context<'_>) -> Poll<bool> {
+        let mut waiting = self.waiting.lock();
+        if waiting.closed {
+            return Poll::Ready(false);
+        }
+        let is_urgent = waiting.urgent;
+        let waker = (!is_urgent).then(|| context.waker().clone());
+        waiting.inline_writer = Some(InlineWaker(waker));
+        if is_urgent { Poll::Ready(true) } else { Poll::Pending }
+    }
+
+    /// Hands urgent changes back to the writer thread, and wakes it.
+    pub(crate) fn resume_thread(&self) {
+        self.waiting.lock().inline_writer = None;
+        self.work.notify_all();
     }
 
     /// Closes the queue to further changes. The writer exits after writing the pending ones.
@@ -177,7 +211,9 @@ impl Queue {
         let mut waiting = self.waiting.lock();
         waiting.closed = true;
         self.work.notify_all();
+        let called = waiting.inline_writer.take().and_then(|InlineWaker(waker)| waker);
         self.notify_capacity(waiting);
+        called.into_iter().for_each(Waker::wake);
     }
 
     /// Closes the queue and drops the pending changes, which would otherwise form a reference cycle
@@ -192,15 +228,15 @@ impl Queue {
     /// while. `latency` is the mean duration of a write. Returns false when the queue is closed and empty.
     fn wait(&self, latency: Duration, idle: impl Fn()) -> bool {
         let mut waiting = self.waiting.lock();
-        if !waiting.urgent {
+        if !waiting.urgent && waiting.inline_writer.is_none() {
             waiting.idle_latency = Some(latency);
         }
-        while !waiting.has_work() {
+        while !waiting.is_for_thread() {
             if self.work.wait_for(&mut waiting, SEAL_IDLE_TIMEOUT).timed_out() {
                 drop(waiting);
                 idle();
                 waiting = self.waiting.lock();
-                if !waiting.has_work() {
+                if !waiting.is_for_thread() {
                     self.work.wait(&mut waiting);
                 }
             }
@@ -215,7 +251,7 @@ impl Queue {
     /// Moves waiting changes into `batch` if any of them is urgent, and returns whether it did.
     pub(crate) fn try_take(&self, batch: &mut Vec<Task>) -> bool {
         let waiting = self.waiting.lock();
-        waiting.has_work() && self.move_to(waiting, BATCH_BYTES, batch)
+        (waiting.urgent || waiting.closed) && self.move_to(waiting, BATCH_BYTES, batch)
     }
 
     fn move_to(
@@ -247,7 +283,7 @@ pub(crate) struct WriteStats {
     pub(crate) entries: AtomicU64,
     pub(crate) bytes: AtomicU64,
     /// The moving average of recent write latencies, in microseconds.
-    mean_us: AtomicU64,
+    pub(crate) mean_us: AtomicU64,
     pub(crate) write_progress: Arc<WriteProgress>,
 }
 
@@ -255,38 +291,52 @@ impl WriteStats {
     /// The inverse weight of the latest write in the moving average of write times.
     const MEAN_WINDOW: u64 = 32;
 
-    fn mean_latency(&self) -> Duration {
+    pub(crate) fn mean_latency(&self) -> Duration {
         Duration::from_micros(self.mean_us.load(Ordering::Relaxed))
     }
 
     /// Records the duration of a write.
-    fn record_duration(&self, took: Duration) {
+    pub(crate) fn record_duration(&self, took: Duration) {
         let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let mean = self.mean_us.load(Ordering::Relaxed);
         self.mean_us.store(mean - mean / Self::MEAN_WINDOW + took / Self::MEAN_WINDOW, Ordering::Relaxed);
     }
 }
 
-/// Writes the log. It runs on its own thread, except in a simulation.
+/// Writes the log, either on its own thread or on a runtime worker ([`crate::InlineWriter`]).
 pub(crate) struct Writer {
     pub(crate) core: Arc<LogCore>,
     pub(crate) logs: Arc<RankedMutex<BTreeMap<GroupId, Arc<Log>>>>,
     pub(crate) written: Arc<WriteStats>,
     pub(crate) tail_limit: usize,
     pub(crate) write_progress: Arc<WriteProgress>,
+    /// The batch being written. The lock is held from dequeuing the changes until they are written, which
+    /// keeps writes in order. The batch is empty between writes.
+    pub(crate) batch_lock: Mutex<Vec<Task>>,
 }
 
 impl Writer {
     /// Runs until the queue is closed.
     pub(crate) fn run(&self) {
         let _watched = Watchdog::start(Arc::clone(&self.write_progress), self.core.failure.clone());
-        let mut batch = Vec::new();
-        while self.core.queue.wait(self.written.mean_latency(), || self.seal()) {
-            if self.core.queue.try_take(&mut batch) {
-                self.finish(&mut batch);
+        let idle = || {
+            // If the lock is taken, a write is in progress and there is nothing to seal.
+            if let Some(_guard) = self.batch_lock.try_lock() {
+                self.seal();
             }
+        };
+        while self.core.queue.wait(self.written.mean_latency(), idle) {
+            self.write_waiting(&mut self.batch_lock.lock());
         }
+        let _guard = self.batch_lock.lock();
         self.seal();
+    }
+
+    /// Writes the pending changes. `tasks` is the value that [`Writer::batch_lock`] guards.
+    pub(crate) fn write_waiting(&self, tasks: &mut Vec<Task>) {
+        if self.core.queue.try_take(tasks) {
+            self.finish(tasks);
+        }
     }
 
     /// Writes a batch and calls each task's `done` callback.
