@@ -11,7 +11,7 @@ use warren_broker::admin::Operator;
 use warren_broker::audit::Actor;
 use warren_broker::auth::Permission;
 
-use crate::api::{ApiRequest, events, require_primary, tools};
+use crate::api::{ApiRequest, RouteCall, events, require_primary, tools};
 use crate::audit::{self, Details};
 use crate::auth::{Caller, FULL_ACCESS, Target};
 use crate::error::ApiError;
@@ -255,10 +255,16 @@ impl Call<'_> {
             return Err(ApiError::BadRequest("this route takes no plan".to_owned()));
         }
         let list = ListQuery::read(query)?;
+        let call = RouteCall {
+            is_preview: route.is_preview(),
+            methods: route.methods,
+            plan_path: route.plan_path(),
+            values: params.values(),
+        };
         let request = ApiRequest {
             admin,
             caller,
-            route: Some((route, params)),
+            route: Some(&call),
             query,
             body: object,
             listeners: &management.listeners(),

@@ -10,7 +10,7 @@ use glob::Pattern;
 use super::keys::Keys;
 use super::plugin_list::PluginList;
 use super::translation::Translation;
-use super::{terms, variables};
+use super::{listeners, terms, variables};
 use crate::origin::{ConfigError, Origin};
 use crate::plugins::DEFAULT_PLUGINS;
 use crate::syntax::VALUE_MAX_BYTES;
@@ -108,7 +108,7 @@ pub fn enabled_plugins_variable(environment: &BTreeMap<String, String>) -> Optio
 pub fn default_plugins(environment: &BTreeMap<String, String>) -> &'static [&'static str] {
     let mut translation = Translation::default();
     read_variables(&mut translation, None, environment, &crate::host_name());
-    if variables::additional_node(&translation).is_some() { &[] } else { DEFAULT_PLUGINS }
+    if listeners::additional_node(&translation).is_some() { &[] } else { DEFAULT_PLUGINS }
 }
 
 /// Reads the environment and `rabbitmq-env.conf` into `translation`.

@@ -2,12 +2,18 @@
 
 use super::keys::Entry;
 use super::translation::Translation;
-use super::variables::additional_node;
 use crate::origin::Origin;
 use crate::plugins::DEFAULT_PLUGINS;
 
 /// The addresses of one kind of listener, with the key that configures them.
 type Addresses = Option<(Vec<String>, Origin)>;
+
+/// Returns the origin of `RABBITMQ_ENABLED_PLUGINS_FILE` if the node also has its own AMQP port. Test fixtures start
+/// several such nodes on a host, and rely on a missing file to enable no plugin, as it does in RabbitMQ.
+pub(super) fn additional_node(translation: &Translation) -> Option<Origin> {
+    let file = translation.variables.get("RABBITMQ_ENABLED_PLUGINS_FILE")?;
+    (translation.variables.get("RABBITMQ_NODE_PORT")?.value != "5672").then(|| file.origin.clone())
+}
 
 /// Describes a plugin's plain and TLS listeners.
 struct Plugin {

@@ -132,13 +132,6 @@ pub(super) fn plugin_list(translation: &Translation) -> Option<PluginList> {
     Some(PluginList::new(names.collect(), origin.clone()))
 }
 
-/// Returns the origin of `RABBITMQ_ENABLED_PLUGINS_FILE` if the node also has its own AMQP port. Test fixtures start
-/// several such nodes on a host, and rely on a missing file to enable no plugin, as it does in RabbitMQ.
-pub(super) fn additional_node(translation: &Translation) -> Option<Origin> {
-    let file = translation.variables.get("RABBITMQ_ENABLED_PLUGINS_FILE")?;
-    (translation.variables.get("RABBITMQ_NODE_PORT")?.value != "5672").then(|| file.origin.clone())
-}
-
 /// Reads the arguments of the Erlang VM, where `-APPLICATION KEY TERM` sets a key.
 pub(super) fn read_vm_arguments(translation: &mut Translation) {
     for short in ["SERVER_ERL_ARGS", "SERVER_ADDITIONAL_ERL_ARGS", "SERVER_START_ARGS"] {

@@ -46,12 +46,21 @@ use crate::auth::Caller;
 use crate::error::ApiError;
 use crate::request::body::Object;
 use crate::response::reply::Reply;
-use crate::routes::{Params, Route};
 use crate::server::listeners::Listener;
 use crate::stats::{Ranges, Snapshot, Stats, Subject};
 
 /// Maximum length of a name, which must fit an AMQP short string.
 const NAME_MAX_BYTES: usize = 255;
+
+/// The route that a request has called.
+pub(crate) struct RouteCall<'a> {
+    pub(crate) is_preview: bool,
+    pub(crate) methods: &'static [&'static str],
+    /// The pattern that a change shares with its preview.
+    pub(crate) plan_path: &'static str,
+    /// The values of the pattern's placeholders.
+    pub(crate) values: Vec<&'a str>,
+}
 
 /// An authenticated request that has passed the checks of its route.
 pub(crate) struct ApiRequest<'a> {
@@ -59,7 +68,7 @@ pub(crate) struct ApiRequest<'a> {
     pub(crate) links: &'a dyn LinkAdmin,
     pub(crate) caller: &'a Caller,
     /// The route and its placeholders, which identify the request's plan. `None` if the node makes the request itself.
-    pub(crate) route: Option<(&'static Route, &'a Params)>,
+    pub(crate) route: Option<&'a RouteCall<'a>>,
     pub(crate) query: &'a [(String, String)],
     /// The request body.
     pub(crate) body: &'a Object,

@@ -176,7 +176,7 @@ impl ApiRequest<'_> {
 
     /// Returns whether the request only asks for the plan.
     pub(crate) fn is_preview(&self) -> bool {
-        self.route.is_some_and(|(route, _)| route.is_preview())
+        self.route.is_some_and(|route| route.is_preview)
     }
 
     /// Returns the positions at which the plan of the request's token ends, or `None` without a token.
@@ -201,8 +201,8 @@ impl ApiRequest<'_> {
     /// Computes a plan's token, and adds it to the preview.
     fn sign<T>(&self, plan: &mut Plan<T>) -> Token {
         let mut digest = plan.facts.clone();
-        if let Some((route, params)) = self.route {
-            digest.add(&(route.methods, route.plan_path(), params.values()));
+        if let Some(route) = self.route {
+            digest.add(&(route.methods, route.plan_path, &route.values));
         }
         digest.add(&plan.request.clone().unwrap_or_else(|| self.request_digest()).finish());
         let token = Token {

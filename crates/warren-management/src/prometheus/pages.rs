@@ -189,9 +189,13 @@ mod tests {
         let node = TestNode::start().await;
         let stats = Arc::default();
         let (pages, admin) = (Arc::new(Pages::default()), node.node().admin());
-        let (first, second) = tokio::join!(
+        // Rendering must not start before both requests have arrived.
+        let busy = pages.aggregated.acquire().await.unwrap();
+        let (first, second, ()) = tokio::join!(
+            biased;
             pages.page(&admin, &stats, View::Aggregated),
-            pages.page(&admin, &stats, View::Aggregated)
+            pages.page(&admin, &stats, View::Aggregated),
+            async { drop(busy) }
         );
         assert_eq!(pages.rendered().len(), 1);
         let (first, second) = (read(first.unwrap()).await, second.unwrap());
