@@ -1,5 +1,6 @@
 """The management UI on a node that has lost its peers: figures are unknown, and nothing looks healthy."""
 
+import re
 import time
 
 import pytest
@@ -55,7 +56,7 @@ def test_without_a_majority_figures_are_unknown_and_log_out_works(nodes, window)
     for address, title, text in [
         ("cluster", "Cluster", "3 shards without a leader"),
         ("queues", "Queues", "Unavailable"),
-        ("connections", "Connections", "No response from n2, n3"),
+        ("connections", "Connections", re.compile("No response from (n2, n3|n3, n2)")),
     ]:
         desk.open(address, title)
         expect(main).to_contain_text(text)
