@@ -12,7 +12,7 @@ from kit.relay import Relay
 from kit.wait import eventually
 
 from . import places
-from .migration_brokers import IS_LIVE, Migration, amqp_client, as_side, node_of
+from .migration_brokers import Migration, amqp_client, as_side, node_of
 
 AMQP_10_SASL_HEADER = b"AMQP\x03\x01"
 BASIC_CANCEL = bytes([0, 60, 0, 30])
@@ -28,9 +28,9 @@ NATIVE = [
 ]
 # AMQP 1.0 has no application properties of these types.
 NESTED = {"delivery_mode": 2, "type": "t", "headers": {"limits": [1, None], "stamps": {"a": "b"}}}
-READ_TWICE = ["rabbit43"] if IS_LIVE else []
-read_twice = pytest.mark.parametrize("migration", READ_TWICE, indirect=True)
-every_source = pytest.mark.parametrize("migration", ["warren", *READ_TWICE], indirect=True)
+READ_TWICE = pytest.param("rabbit43", marks=pytest.mark.rabbit43)
+read_twice = pytest.mark.parametrize("migration", [READ_TWICE], indirect=True)
+every_source = pytest.mark.parametrize("migration", ["warren", READ_TWICE], indirect=True)
 
 
 @every_source
@@ -202,7 +202,7 @@ def test_queues_that_are_read_once_move_unchanged_or_block_the_plan(migration):
         assert [one.bare for one in got] == [Message.decode(one).bare for one in NATIVE]
 
 
-@pytest.mark.skipif(not IS_LIVE, reason="needs RabbitMQ 4")
+@pytest.mark.rabbit43
 def test_a_publisher_that_has_disconnected_blocks_a_conversion(binary, new, tmp_path_factory, name):
     # The shared broker has already counted AMQP 1.0 publishes.
     with rabbitmq.running(tmp_path_factory.mktemp("old")) as node, places.vhost(as_side(node), name) as old:

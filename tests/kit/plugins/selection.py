@@ -1,5 +1,6 @@
 """Selects the tests of a run: the default ones, with `--all` the extended ones too, and whatever is named."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -53,6 +54,8 @@ def pytest_collection_modifyitems(config, items):
 
     def is_selected(item):
         if item.get_closest_marker("slow") and not is_full:
+            return False
+        if item.get_closest_marker("rabbit43") and not os.environ.get("MIGRATION_LIVE"):
             return False
         is_extended = item.get_closest_marker("extended") or EXTENDED_FIXTURES & set(item.fixturenames)
         return is_all or not is_extended or any(map(item.path.is_relative_to, named))
