@@ -78,6 +78,7 @@ impl Catalogue {
         let settings = if parks { settings } else { without_parking(settings, effective) };
         QueueSettings {
             parks,
+            supports_early_delivery: self.supports(Feature::EarlyDelivery),
             history: settings.history.filter(|_| may_keep_history(queue)),
             awaits_backlog: awaits == Some(true),
             is_linked: awaits.is_some(),

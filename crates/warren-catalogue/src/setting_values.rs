@@ -141,6 +141,7 @@ fn describe(settings: &QueueSettings) -> Values {
         holds_records: _,
         conversions: _,
         parks: _,
+        supports_early_delivery: _,
     } = settings;
     let kind = match (stream, is_quorum) {
         (Some(_), _) => QueueKind::Stream,

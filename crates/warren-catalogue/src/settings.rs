@@ -86,6 +86,7 @@ pub fn queue_settings(arguments: &FieldTable) -> QueueSettings {
             max_bytes: number("x-history-max-bytes").unwrap_or(DEFAULT_MAX_BYTES),
         }),
         parks: false,
+        supports_early_delivery: false,
         parked_limits: ParkedLimits {
             ttl_ms: number("x-parked-ttl"),
             max_bytes: number("x-parked-max-bytes"),
@@ -192,6 +193,7 @@ mod tests {
             has_message_keys: false,
             history: None,
             parks: false,
+            supports_early_delivery: false,
             parked_limits: ParkedLimits::default(),
         };
         assert_eq!(settings, expected);

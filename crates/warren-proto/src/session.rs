@@ -1,6 +1,7 @@
 //! The frames between a home node and the leader that hosts a queue. Within a process they are passed as
 //! values; between nodes they are encoded.
 
+mod early;
 mod envelope;
 mod home;
 mod leader;
@@ -18,6 +19,7 @@ use warren_types::{
     AckMode, NodeId, Position, PositionRange, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId,
 };
 
+pub use self::early::{EarlyClaim, Location, Resend, Uncommitted};
 pub use self::envelope::{BodyId, Envelope};
 use crate::counters::counters;
 use crate::generated::session as pb;
@@ -121,6 +123,11 @@ pub enum HomeFrame {
         /// The request.
         kind: SessionRequest,
     },
+    /// Responds to a [`LeaderFrame::Located`] that has moved deliveries, after their settlements and returns.
+    Relocated {
+        /// The queue.
+        queue: QueueId,
+    },
 }
 
 /// Starts a home node's session with a host, or resumes it with another leader.
@@ -139,6 +146,10 @@ pub struct Attach {
     pub subscriptions: Vec<Subscribe>,
     /// The unsettled deliveries that the home node's clients hold, which must not be delivered again.
     pub held: Vec<Held>,
+    /// The publishes that the home node has sent before, in ascending order.
+    pub resends: Vec<Resend>,
+    /// The deliveries whose messages may not be stored, whether or not clients still hold them.
+    pub early: Vec<EarlyClaim>,
 }
 
 /// Unsettled deliveries of one queue that a home node's clients hold.
@@ -300,6 +311,8 @@ pub enum LeaderFrame {
         /// The highest publish sequence number that has been applied, or 0 for a new session. Publishes up to
         /// it are confirmed and must not be resent.
         last_seq: u64,
+        /// The log index at which the leader started. Unlike the term, it also changes when a node reopens a shard.
+        opened_at: u64,
     },
     /// Confirms that every publish up to and including `up_to_seq` is replicated, except those in `rejected`.
     Confirmed {
@@ -343,6 +356,15 @@ pub enum LeaderFrame {
         /// A connection with both consumers then writes the messages in queue order. Older releases never set
         /// it.
         more: bool,
+        /// Identifies the last deliveries, if they are not committed yet.
+        uncommitted: Option<Uncommitted>,
+    },
+    /// Resolves some of the session's [`Attach::early`] claims.
+    Located {
+        /// The queue.
+        queue: QueueId,
+        /// The claims.
+        deliveries: Vec<Location>,
     },
     /// A consumer's drain is complete, and its credit is used up.
     Drained {

@@ -5,6 +5,7 @@ mod canonical;
 mod decode;
 mod encode;
 mod import;
+mod resends;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ pub use self::import::{
     Import, ImportedFrame, ImportedMessage, ImportedPlace, ImportedReference, ImportedResume, ImportedStream,
     STANDBY_CURSOR, STANDBY_SEAL, is_staging_queue, is_standby_session, staging_queue,
 };
+pub use self::resends::{Gap, PublishKey, Resends, ResentMessage};
 pub use self::stream::{REFERENCES_MAX, References, StreamPoint, StreamState};
 use crate::history::HistoryOp;
 
@@ -77,6 +79,13 @@ pub enum Op {
         queue: QueueId,
         /// The new delivered mark.
         after: Position,
+    },
+    /// Leave the positions up to `up_to` unassigned, because an earlier leader may have delivered messages under them.
+    Skip {
+        /// The queue.
+        queue: QueueId,
+        /// The last position that no later message gets.
+        up_to: Position,
     },
     /// Remove all messages at or below `up_to`, except those in `keep`.
     Purge {

@@ -1,7 +1,7 @@
 //! Batches the operations that are waiting for the log into as few records as possible.
 //!
-//! Within a record, the kinds of operations have a fixed order. That is safe because none depends on another
-//! in the same record: settlements, returns and purges refer to positions that are already applied, and the
+//! Within a record, the kinds of operations have a fixed order. That is safe because settlements, returns and purges
+//! refer to positions that are applied or [pinned](Batcher::pin_publishes), and follow the publishes. The
 //! operations of dropped queues and closed sessions are removed first. Only a message's move to its history must come
 //! before its settlement, which the store then ignores.
 
@@ -25,6 +25,7 @@ use self::history::{PendingHistory, PendingPark, PendingReplay};
 pub(crate) use self::removals::{group_by_lane, purged_ranges};
 use self::removals::{merge_ranges, rank, settle_reason};
 use crate::Output;
+use crate::config::RecordLimits;
 use crate::lane::{LaneId, stored};
 use crate::queue::{Queue, SideChanges};
 
@@ -36,6 +37,8 @@ const RECORD_COPIES_MAX: usize = 16_384;
 pub(crate) struct PublishExtras {
     /// Whether one of the queues refused the publish.
     pub(crate) refused: bool,
+    /// Whether one of the queues has message keys.
+    pub(crate) is_keyed: bool,
     /// The deduplication keys of the publish, each with the id of the lane that stores it.
     pub(crate) keys: Vec<(QueueId, Bytes)>,
 }
@@ -85,6 +88,11 @@ pub(crate) struct Batcher {
     side: SideChanges,
     publishes: VecDeque<PendingPublish>,
     publish_bytes: usize,
+    /// The number of pending publishes, counted once for each queue, and the number that go to a queue with message keys.
+    publish_copies: usize,
+    keyed_publishes: usize,
+    /// The number of the last publish that must be in the next record, ahead of every message that the leader enqueues.
+    pinned_to: u64,
     /// Total number of publishes received.
     published: u64,
     settles: BTreeMap<(QueueId, u8), (SettleReason, Vec<PositionRange>)>,
@@ -98,21 +106,14 @@ pub(crate) struct Batcher {
     needs_record: bool,
     purges: Vec<Op>,
     history: PendingHistory,
-    /// The operations that open and trim streams. They come first, since the publishes rely on an open stream.
-    streams: Vec<Op>,
+    /// The operations that skip positions, and that open and trim streams. They come first, since publishes rely on them.
+    leading: Vec<Op>,
     /// The new marks of settings lanes. All of them go into the next record.
     marks: BTreeMap<QueueId, Position>,
     used: BTreeSet<QueueId>,
     drops: BTreeSet<QueueId>,
     closes: BTreeSet<SessionId>,
     completions: Completions,
-}
-
-/// The size limits of a record.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RecordLimits {
-    pub(crate) bytes: usize,
-    pub(crate) messages: usize,
 }
 
 impl Batcher {
@@ -137,7 +138,7 @@ impl Batcher {
     pub(crate) fn has_ops(&self) -> bool {
         self.needs_record
             || !(self.publishes.is_empty()
-                && self.streams.is_empty()
+                && self.leading.is_empty()
                 && self.marks.is_empty()
                 && self.side.entries.is_empty()
                 && self.side.removals.is_empty()
@@ -189,7 +190,26 @@ impl Batcher {
     pub(crate) fn publish(&mut self, session: SessionId, message: EnqueuedMessage, extras: PublishExtras) {
         self.published = self.published.wrapping_add(1);
         self.publish_bytes += message.message.size();
+        self.publish_copies += message.queues.len();
+        self.keyed_publishes += usize::from(extras.is_keyed);
         self.publishes.push_back(PendingPublish { number: self.published, session, message, extras });
+    }
+
+    /// Whether the pending publishes fit into one record, and can go ahead of later moves and replays.
+    pub(crate) fn may_pin_publishes(&self, limits: RecordLimits) -> bool {
+        let fits = self.publishes.len() <= limits.messages
+            && self.publish_bytes <= limits.bytes
+            && self.publish_copies <= RECORD_COPIES_MAX;
+        (fits || self.publishes.len() == 1) && self.keyed_publishes == 0 && !self.has_own_messages()
+    }
+
+    /// Puts the pending publishes into the next record, because some were delivered under the positions that it assigns.
+    pub(crate) fn pin_publishes(&mut self) {
+        self.pinned_to = self.published;
+    }
+
+    fn has_own_messages(&self) -> bool {
+        !(self.moves.is_empty() && self.history.replays.is_empty())
     }
 
     /// Records that clients' messages have left a queue, and why. Every such removal passes through here or through
@@ -320,7 +340,11 @@ impl Batcher {
     }
 
     pub(crate) fn change_stream(&mut self, change: Op) {
-        self.streams.push(change);
+        self.leading.push(change);
+    }
+
+    pub(crate) fn skip(&mut self, queue: QueueId, up_to: Position) {
+        self.leading.push(Op::Skip { queue, up_to });
     }
 
     pub(crate) fn raise_mark(&mut self, lane: QueueId, up_to: Position) {
@@ -334,7 +358,7 @@ impl Batcher {
     /// Removes the operations that would add to a queue that was deleted.
     pub(crate) fn cancel_additions(&mut self, queue: QueueId) {
         let is_same_queue = |other: QueueId| LaneId::split(other).0 == queue;
-        self.streams.retain(|op| !matches!(op, Op::OpenStream { queue: other } if *other == queue));
+        self.leading.retain(|op| !matches!(op, Op::OpenStream { queue: other } if *other == queue));
         self.used.remove(&queue);
         self.moves.retain(|moved| !is_same_queue(moved.to));
         self.side.entries.retain(|(lane, _)| !is_same_queue(*lane));
@@ -414,23 +438,32 @@ impl Batcher {
 
     /// Closes a session and returns its pending publishes, which can no longer be confirmed. Publishes with a
     /// deduplication key and chunks are kept, because a publisher that resent the same message may have received a
-    /// confirm for it.
+    /// confirm for it. So are the pinned ones.
     pub(crate) fn close(&mut self, session: SessionId) -> Vec<EnqueuedMessage> {
         let mut dropped = Vec::new();
         if self.publishes.iter().any(|pending| pending.session == session) {
             let (gone, kept): (VecDeque<_>, VecDeque<_>) =
                 std::mem::take(&mut self.publishes).into_iter().partition(|pending| {
                     let is_chunk = pending.message.message.format.is_for_streams();
-                    pending.session == session && pending.extras.keys.is_empty() && !is_chunk
+                    pending.session == session
+                        && pending.extras.keys.is_empty()
+                        && !is_chunk
+                        && pending.number > self.pinned_to
                 });
             self.publishes = kept;
-            self.publish_bytes -= gone.iter().map(|pending| pending.message.message.size()).sum::<usize>();
+            gone.iter().for_each(|pending| self.uncount(pending));
             dropped.extend(gone.into_iter().map(|pending| pending.message));
         }
         self.completions.settled.remove(&session);
         self.completions.responses.retain(|(of, _, _)| *of != session);
         self.closes.insert(session);
         dropped
+    }
+
+    fn uncount(&mut self, publish: &PendingPublish) {
+        self.publish_bytes -= publish.message.message.size();
+        self.publish_copies -= publish.message.queues.len();
+        self.keyed_publishes -= usize::from(publish.extras.is_keyed);
     }
 
     pub(crate) fn defer_settled(&mut self, session: SessionId, seq: u64) {
@@ -485,10 +518,18 @@ impl Batcher {
         exists: impl Fn(QueueId) -> bool,
     ) -> (Vec<Op>, Completions) {
         let before = self.publish_bytes;
-        let mut ops = std::mem::take(&mut self.streams);
-        // Moves come before publishes, so that a publish finds the message that it replaces in its new lane.
-        let moved_bytes = self.take_moves(limits, &mut ops) + self.take_replay(&mut ops);
-        ops.append(&mut self.take_publishes(limits, exists));
+        let mut ops = std::mem::take(&mut self.leading);
+        let has_pinned = self.publishes.front().is_some_and(|first| first.number <= self.pinned_to);
+        let (mut moved_bytes, mut last_publish) = (0, u64::MAX);
+        if has_pinned && self.has_own_messages() {
+            // Those messages and the later publishes wait for the next record.
+            self.origins.clear();
+            last_publish = self.pinned_to;
+        } else {
+            // Moves come before publishes, so that a publish finds the message that it replaces in its new lane.
+            moved_bytes = self.take_moves(limits, &mut ops) + self.take_replay(&mut ops);
+        }
+        ops.append(&mut self.take_publishes(limits, last_publish, exists));
         self.completions.bytes = before - self.publish_bytes + moved_bytes;
         self.completions.last_publish = self.publishes.front().map_or(self.published, |next| next.number - 1);
         let side = std::mem::take(&mut self.side);
@@ -525,39 +566,39 @@ impl Batcher {
         (ops, std::mem::take(&mut self.completions))
     }
 
-    /// Builds an `Enqueue` for each session, and a `Refuse` for each session with refused publishes.
-    /// The order within a session is preserved; only stream clients can observe the order between sessions.
-    fn take_publishes(&mut self, limits: RecordLimits, exists: impl Fn(QueueId) -> bool) -> Vec<Op> {
+    /// Builds the `Enqueue` operations for the publishes up to the number `last`, and a `Refuse` for each session with
+    /// refused ones. Early deliveries and the deduplication of chunks rely on the order between sessions too.
+    fn take_publishes(
+        &mut self,
+        limits: RecordLimits,
+        last: u64,
+        exists: impl Fn(QueueId) -> bool,
+    ) -> Vec<Op> {
         let mut enqueues: Vec<Enqueue> = Vec::new();
         let mut refusals: BTreeMap<SessionId, Vec<u64>> = BTreeMap::new();
         let (mut bytes, mut messages, mut copies) = (0, 0, 0);
-        while let Some(PendingPublish { number, session, message, extras }) = self.publishes.pop_front() {
-            let size = message.message.size();
-            copies += message.queues.len();
+        while let Some(pending) = self.publishes.pop_front() {
+            let size = pending.message.message.size();
+            copies += pending.message.queues.len();
             let is_full = messages > 0
                 && (bytes + size > limits.bytes || messages >= limits.messages || copies > RECORD_COPIES_MAX);
-            if is_full || self.history.holds_back(&message) {
-                self.publishes.push_front(PendingPublish { number, session, message, extras });
+            if pending.number > self.pinned_to
+                && (is_full || pending.number > last || self.history.holds_back(&pending.message))
+            {
+                self.publishes.push_front(pending);
                 break;
             }
-            self.publish_bytes -= size;
+            self.uncount(&pending);
+            let PendingPublish { session, message, extras, .. } = pending;
             bytes += size;
             messages += 1;
             if extras.refused {
                 refusals.entry(session).or_default().push(message.seq);
             }
-            // Consecutive messages usually belong to the same session.
-            let at = match enqueues.last() {
-                Some(last) if last.session == session => Some(enqueues.len() - 1),
-                // A producer's chunks may come through two nodes, and must stay in the order of their deduplication.
-                Some(_) if message.message.format.is_for_streams() => None,
-                Some(_) | None => enqueues.iter().rposition(|enqueue| enqueue.session == session),
-            };
-            let at = at.unwrap_or_else(|| {
+            if enqueues.last().is_none_or(|last| last.session != session) {
                 enqueues.push(Enqueue { session, last_seq: 0, messages: Vec::new() });
-                enqueues.len() - 1
-            });
-            if let Some(enqueue) = enqueues.get_mut(at) {
+            }
+            if let Some(enqueue) = enqueues.last_mut() {
                 enqueue.last_seq = message.seq;
                 let mut message = message;
                 message.queues.retain(|queue| exists(*queue));

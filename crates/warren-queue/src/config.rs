@@ -2,6 +2,13 @@
 
 use warren_types::{NodeId, QueueHost, SessionId, Term, UnixMillis};
 
+/// The size limits of a record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RecordLimits {
+    pub(crate) bytes: usize,
+    pub(crate) messages: usize,
+}
+
 /// Settings of one [`HostLeader`](crate::HostLeader).
 #[derive(Clone, Debug)]
 pub struct LeaderConfig {
@@ -67,9 +74,30 @@ pub struct LeaderConfig {
     /// Enables a deliberate bug for testing the simulator, which releases a message group before the ack is
     /// committed. Has no effect in release builds. Default false.
     pub release_groups_early: bool,
+    /// Enables a deliberate bug for testing the simulator. Has no effect in release builds. Default `None`.
+    pub takeover_bug: Option<TakeoverBug>,
+}
+
+/// A step that a leader omits when it takes over from one that has delivered early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TakeoverBug {
+    /// It assigns the positions of lost records again.
+    ReusePositions,
+    /// It treats resent publishes as new.
+    ForgetResends,
+    /// It ignores the claims to resent publishes.
+    IgnoreEarlyClaims,
 }
 
 impl LeaderConfig {
+    pub(crate) fn record_limits(&self) -> RecordLimits {
+        RecordLimits { bytes: self.record_bytes, messages: self.record_messages }
+    }
+
+    pub(crate) fn has_bug(&self, bug: TakeoverBug) -> bool {
+        cfg!(debug_assertions) && self.takeover_bug == Some(bug)
+    }
+
     /// Returns the deadline for a node to claim its deliveries. The wait began at `since`, and the node was last
     /// reachable at `reachable_at`.
     pub(crate) fn claim_deadline(&self, since: UnixMillis, reachable_at: UnixMillis) -> UnixMillis {
@@ -112,6 +140,7 @@ impl LeaderConfig {
             term: Term(0),
             confirm_early: false,
             release_groups_early: false,
+            takeover_bug: None,
         }
     }
 }

@@ -55,6 +55,8 @@ impl LaneId {
     pub(crate) const PIN: Self = Self(2 * LOW_PRIORITY_BASE + 17);
     /// The lane of the messages that were parked on arrival. None of them is ever queued (`shard::parking`).
     pub(crate) const PARKED: Self = Self(2 * LOW_PRIORITY_BASE + 18);
+    /// The lane in which a shard identifies resent publishes (`shard::resends`).
+    pub(crate) const RESENDS: Self = Self(2 * LOW_PRIORITY_BASE + 19);
     /// The bit mask that extracts a time bucket's number from a lane number.
     pub(crate) const BUCKETS_MASK: u64 = 0x7fff;
     /// The first lane that is served after the default lane.

@@ -32,7 +32,7 @@ mod stored_queue;
 mod wait_times;
 mod wall_offset;
 
-pub use config::{HomeConfig, LeaderConfig};
+pub use config::{HomeConfig, LeaderConfig, TakeoverBug};
 pub use consumer_groups::{ConsumerGroups, GROUP_LEASE};
 pub use death_counts::{DeathCounts, DeathsByReason};
 pub use history::{

@@ -17,6 +17,7 @@ mod deduplication;
 mod delay;
 mod deletion;
 mod delivery_counter;
+mod early;
 mod expiry;
 mod frames;
 mod handover;
@@ -39,6 +40,7 @@ mod relocation;
 mod replay;
 mod replayed_keys;
 mod request;
+mod resends;
 mod reservations;
 mod serve;
 mod sweep;
@@ -89,6 +91,8 @@ pub struct HostLeader {
     admission: lifecycle::Admission,
     batcher: Batcher,
     proposals: record::Proposals,
+    early: early::EarlyDeliveries,
+    resends: resends::ResendTracker,
     catalogue: refresh::CatalogueSync,
     expiry_checks: expiry::ExpiryChecks,
     reservations: reservations::Reservations,
@@ -130,6 +134,9 @@ impl HostLeader {
     /// been unreachable for `claim_grace_ms`.
     #[must_use]
     pub fn open(config: LeaderConfig, mut recovery: OpeningState, nodes: &[NodeId], now: UnixMillis) -> Self {
+        let internal = recovery.sessions.iter().find(|(id, _)| *id == INTERNAL_SESSION);
+        let mut batcher = Batcher::new(internal.map_or(0, |(_, last_seq)| *last_seq));
+        let resends = resends::ResendTracker::open(&config, &mut recovery, nodes, &mut batcher);
         let used_settings = used_settings::UsedSettings::open(&mut recovery);
         let (histories, receipts) =
             (history::Histories::open(&mut recovery, now), replay::Receipts::open(&mut recovery));
@@ -159,8 +166,6 @@ impl HostLeader {
                 queue.recover_stream(stream);
             }
         }
-        let internal = recovery.sessions.iter().find(|(id, _)| *id == INTERNAL_SESSION);
-        let batcher = Batcher::new(internal.map_or(0, |(_, last_seq)| *last_seq));
         let mut sessions = Sessions::default();
         for (id, last_seq) in recovery.sessions.into_iter().filter(|(id, _)| *id != INTERNAL_SESSION) {
             sessions.open(id, Some(last_seq), now);
@@ -185,6 +190,8 @@ impl HostLeader {
             cache: Cache::new(config.cache_bytes),
             batcher,
             proposals: record::Proposals::new(config.publish_delay_ms, now),
+            early: early::EarlyDeliveries::default(),
+            resends,
             catalogue: refresh::CatalogueSync::new(used_settings),
             expiry_checks: expiry::ExpiryChecks::new(config.claim_deadline(now, now)),
             reservations: reservations::Reservations::default(),
@@ -299,7 +306,7 @@ impl HostLeader {
     /// Ends a batch of inputs: delivers messages, proposes pending operations while there are free
     /// slots, and sends confirms to the sessions.
     pub fn flush(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
-        if self.catalogue.used().is_waiting() {
+        if self.catalogue.used().is_waiting() || self.resends.is_loading() {
             return;
         }
         self.wake(now);
@@ -317,6 +324,7 @@ impl HostLeader {
     pub fn is_full(&self) -> bool {
         self.batcher.bytes() >= self.config.max_pending_bytes
             || self.is_flushing()
+            || self.resends.is_loading()
             || self.batcher.items() + self.sessions.pending_requests() >= self.config.max_pending_ops
             // A frame may be waiting for the claims, which are among the frames that would no longer be read.
             || (!self.phase.is_taking_over() && self.sessions.has_too_many_waiting())
@@ -433,6 +441,7 @@ impl HostLeader {
         self.check_takeover_deadlines(now);
         self.finish_takeover(now, directory, outputs);
         self.expire_sessions(now, directory);
+        self.maintain_resends(now, outputs);
         // The consumer for which a message was reserved may be gone.
         self.retry_stalled_requests(now, directory, outputs);
         self.update_paces(now, outputs);

@@ -81,6 +81,10 @@ impl MemoryStore {
                     let queue = self.queues.entry(*queue).or_default();
                     queue.mark = queue.mark.min(*after);
                 }
+                Op::Skip { queue, up_to } => {
+                    let queue = self.queues.entry(*queue).or_default();
+                    queue.last = queue.last.max(*up_to);
+                }
                 Op::Purge { queue, up_to, keep } => self.purge(*queue, *up_to, keep),
                 Op::DropQueue { queue } => {
                     self.queues.remove(queue);

@@ -27,7 +27,7 @@ pub fn salvage(mut record: Record, last_queue: u64) -> Record {
             });
             return true;
         }
-        matches!(op, Op::OpenStream { queue } | Op::Reserve { queue, .. } if is_known(queue))
+        matches!(op, Op::OpenStream { queue } | Op::Reserve { queue, .. } | Op::Skip { queue, .. } if is_known(queue))
     });
     record
 }

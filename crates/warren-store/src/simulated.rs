@@ -1,12 +1,16 @@
 //! Thread-local simulation state: whether a simulation is running, and which bug is injected.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+
+use bytes::Bytes;
+use warren_types::{Position, QueueId};
 
 thread_local! {
     static ENABLED: Cell<bool> = const { Cell::new(false) };
     static MEMORY_USED: Cell<u64> = const { Cell::new(0) };
     static TRAFFIC_WEIGHT: Cell<u64> = const { Cell::new(1) };
     static MAX_LOG_FORMAT: Cell<u32> = const { Cell::new(u32::MAX) };
+    static DELIVERIES: RefCell<Option<Vec<DeliveryEvent>>> = const { RefCell::new(None) };
     #[cfg(debug_assertions)]
     static INJECTED_BUG: Cell<Option<InjectedBug>> = const { Cell::new(None) };
 }
@@ -53,6 +57,42 @@ pub fn set_max_log_format(format: u32) {
 #[must_use]
 pub fn max_log_format() -> u32 {
     MAX_LOG_FORMAT.get()
+}
+
+/// What a home node has received from a shard's leader. Clients cannot see positions.
+#[derive(Clone, Debug)]
+pub enum DeliveryEvent {
+    /// A delivery.
+    Received {
+        /// The queue.
+        queue: QueueId,
+        /// The message's position.
+        position: Position,
+        /// The message's body.
+        body: Bytes,
+    },
+    /// A delivery has preceded its commit.
+    Early,
+    /// Such a delivery has got the position of its resent publish.
+    Moved,
+}
+
+/// Starts to record the deliveries to the nodes on this thread.
+pub fn record_deliveries() {
+    DELIVERIES.set(Some(Vec::new()));
+}
+
+/// Lets `add` extend the record of deliveries, if there is one. There never is in a release build.
+pub fn observe_deliveries(add: impl FnOnce(&mut Vec<DeliveryEvent>)) {
+    if cfg!(debug_assertions) {
+        DELIVERIES.with_borrow_mut(|events| events.as_mut().map(add));
+    }
+}
+
+/// Ends the record of deliveries, and returns it.
+#[must_use]
+pub fn take_deliveries() -> Vec<DeliveryEvent> {
+    DELIVERIES.take().unwrap_or_default()
 }
 
 /// A deliberately injected bug that the simulator must detect. Bugs cannot be injected in a release build.
@@ -106,6 +146,12 @@ pub enum InjectedBug {
     KeepReservations,
     /// A node routes without a lease on the catalogue.
     RouteWithoutLease,
+    /// A new leader assigns the positions of early deliveries again.
+    ReusePositions,
+    /// A new leader treats resent publishes as never delivered.
+    ForgetResends,
+    /// A new leader does not match resent publishes with the claims to early deliveries.
+    IgnoreEarlyClaims,
 }
 
 /// Enables the bug on this thread.

@@ -441,7 +441,14 @@ impl Publish {
     /// 0, the publish is not confirmed, and only a failure is reported.
     #[must_use]
     pub fn independent(number: u64, message: Message) -> Self {
-        Self { channel: SINGLE_CHANNEL, opening: 0, number, mandatory: number != 0, message }
+        Self {
+            channel: SINGLE_CHANNEL,
+            opening: 0,
+            number,
+            mandatory: number != 0,
+            is_transactional: false,
+            message,
+        }
     }
 }
 

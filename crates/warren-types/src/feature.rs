@@ -27,6 +27,8 @@ pub enum Feature {
     SessionOwners,
     /// A previous password that stays valid for a time.
     PasswordRotation,
+    /// Delivering a message before its record is committed.
+    EarlyDelivery,
 }
 
 impl Feature {
@@ -46,7 +48,8 @@ impl Feature {
             | Self::PrivateMetrics
             | Self::LinkAdministrators
             | Self::SessionOwners
-            | Self::PasswordRotation => 12,
+            | Self::PasswordRotation
+            | Self::EarlyDelivery => 12,
         }
     }
 

@@ -126,6 +126,8 @@ pub struct SessionPublish {
     /// Whether an operator is moving, copying or replaying the message. A full queue refuses it under any `x-overflow`,
     /// and neither drops nor dead-letters anything for it.
     pub is_move: bool,
+    /// Whether no consumer may receive the message before it is committed, as in a transaction.
+    pub awaits_commit: bool,
     /// Whether the publisher set `mandatory`. Only the home node reads it, to reroute the message.
     pub is_mandatory: bool,
 }

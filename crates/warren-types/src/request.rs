@@ -286,6 +286,8 @@ pub struct Publish {
     pub number: u64,
     /// Whether to return the message to the publisher if it is unroutable.
     pub mandatory: bool,
+    /// Whether the message is part of a transaction, whose messages are delivered only once they are stored.
+    pub is_transactional: bool,
     /// The message; its properties have been checked to be well-formed.
     pub message: Message,
 }

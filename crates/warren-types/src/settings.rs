@@ -153,9 +153,28 @@ pub struct QueueSettings {
     pub parks: bool,
     /// The limits on parked messages (`x-parked-ttl`, `x-parked-max-bytes`).
     pub parked_limits: ParkedLimits,
+    /// Whether every node can take over from a leader that [delivers early](Self::delivers_early).
+    pub supports_early_delivery: bool,
 }
 
 impl QueueSettings {
+    /// Whether the queue may deliver a message before it is committed. It must then accept every publish, and deliver
+    /// them in the order of their arrival.
+    #[must_use]
+    pub fn delivers_early(&self) -> bool {
+        // An MQTT session's queue is declared with a window that it does not use.
+        let is_unused =
+            |it: &Deduplication| self.is_mqtt_subscription && it.scope == DeduplicationScope::Window;
+        self.supports_early_delivery
+            && !(self.is_quorum || self.has_message_keys || self.holds_records || self.awaits_backlog)
+            && self.stream.is_none()
+            && self.deduplication.as_ref().is_none_or(is_unused)
+            && self.grouping.is_none()
+            && self.max_priority.is_none()
+            && self.max_length.is_none()
+            && self.max_length_bytes.is_none()
+    }
+
     /// Whether every dead letter is retried until all of its destinations have it.
     #[must_use]
     pub fn is_at_least_once(&self) -> bool {

@@ -77,11 +77,19 @@ impl Channel {
                 let kept = message.clone();
                 // The index of the publish in the transaction, starting at 1.
                 let number = transaction.publish(TxPublish { mandatory, message }, context)?;
-                let checked = Publish { channel, opening, number, mandatory, message: kept };
+                let checked =
+                    Publish { channel, opening, number, mandatory, is_transactional: true, message: kept };
                 return Ok(Some(Action::CheckPublish(checked)));
             }
         };
         let (channel, opening) = (self.number, self.opening);
-        Ok(Some(Action::Publish(Publish { channel, opening, number, mandatory, message })))
+        Ok(Some(Action::Publish(Publish {
+            channel,
+            opening,
+            number,
+            mandatory,
+            is_transactional: false,
+            message,
+        })))
     }
 }

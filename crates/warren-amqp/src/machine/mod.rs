@@ -326,7 +326,8 @@ impl Machine {
     }
 
     fn on_unroutable(&mut self, publish: &Publish, confirms: bool, out: &mut BytesMut) {
-        let (&Publish { channel, opening, number, mandatory, ref message }, before) = (publish, out.len());
+        let (&Publish { channel, opening, number, mandatory, ref message, .. }, before) =
+            (publish, out.len());
         if mandatory {
             self.connection.return_message(channel, opening, ReplyCode::NoRoute, message, out);
         }

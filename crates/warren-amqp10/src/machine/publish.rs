@@ -90,6 +90,7 @@ impl Session {
                     opening: publisher.id,
                     number,
                     mandatory: number != 0,
+                    is_transactional: false,
                     message,
                 });
             }

@@ -284,7 +284,8 @@ async fn publish_as(
     message: Message,
 ) -> Result<bool, AdminError> {
     let channel = ChannelNumber(0);
-    let mut publish = Publish { channel, opening: 0, number: 1, mandatory: true, message };
+    let mut publish =
+        Publish { channel, opening: 0, number: 1, mandatory: true, is_transactional: false, message };
     if !caller.broker.may_route() {
         caller.broker.linearize().await?;
     }

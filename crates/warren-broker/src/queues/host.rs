@@ -27,7 +27,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 use warren_proto::session::LeaderFrame;
 use warren_proto::shard::{AppliedRecord, OpeningState, Record};
-use warren_queue::{DeadLetter, DeadLetterFailure, HostLeader, Input, LeaderConfig, Output, SessionKey};
+use warren_queue::{
+    DeadLetter, DeadLetterFailure, HostLeader, Input, LeaderConfig, Output, SessionKey, TakeoverBug,
+};
 use warren_raft::{
     CatalogueHandle, Deadline, HandoverRequest, Proposer, ShardLeadership, ShardPlacement, TermProbe,
 };
@@ -183,6 +185,7 @@ fn start(
         term,
         confirm_early: simulation::is_bug_injected(InjectedBug::ConfirmEarly),
         release_groups_early: simulation::is_bug_injected(InjectedBug::ReleaseGroupEarly),
+        takeover_bug: injected_takeover_bug(),
         ..LeaderConfig::new(host)
     };
     let (loads, loaded) = mpsc::channel(64);
@@ -246,6 +249,15 @@ fn start(
         // Compare `number`, since another host for the same term may have started in the meantime.
         hosts.remove_if(host, |handle| handle.number == number);
     });
+}
+
+fn injected_takeover_bug() -> Option<TakeoverBug> {
+    let bugs = [
+        (InjectedBug::ReusePositions, TakeoverBug::ReusePositions),
+        (InjectedBug::ForgetResends, TakeoverBug::ForgetResends),
+        (InjectedBug::IgnoreEarlyClaims, TakeoverBug::IgnoreEarlyClaims),
+    ];
+    bugs.into_iter().find_map(|(injected, bug)| simulation::is_bug_injected(injected).then_some(bug))
 }
 
 /// The input that results from reading a queue's messages.
@@ -431,6 +443,10 @@ impl HostTask {
                 self.tick();
             }
             self.finish_turn();
+            if self.machine.has_position_conflict() {
+                error!(host = %self.host, "a delivered position was about to be reassigned; reopening the shard's queues");
+                break;
+            }
             for request in std::mem::take(&mut self.relocations) {
                 Box::pin(self.relocate(request)).await;
             }

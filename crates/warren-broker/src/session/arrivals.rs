@@ -80,7 +80,14 @@ mod tests {
 
     fn frame(more: bool) -> LeaderFrame {
         let (subscription, queue) = (SubscriptionId(1), QueueId(1));
-        LeaderFrame::Deliver { subscription, queue, deliveries: Vec::new(), active_since: 0, more }
+        LeaderFrame::Deliver {
+            subscription,
+            queue,
+            deliveries: Vec::new(),
+            active_since: 0,
+            more,
+            uncommitted: None,
+        }
     }
 
     fn event(subscription: u64, position: u64) -> ClientEvent {

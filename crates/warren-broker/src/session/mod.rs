@@ -10,6 +10,7 @@ pub(crate) mod link;
 mod links;
 mod moves;
 mod remote;
+mod simulated;
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -278,6 +279,7 @@ impl SessionTask {
                         if let LeaderFrame::Reply { request, .. } = &frame {
                             self.drop_abandoned(Abandoned::One(*request));
                         }
+                        simulated::observe(self.host, &frame);
                         self.arrivals.announce(&frame);
                         self.report_overflows(&frame);
                         self.home.on_frame(frame, &mut self.outputs);

@@ -266,6 +266,7 @@ fn the_previews_add_up_to_the_real_settings_of_every_queue() {
                     holds_records,
                     conversions,
                     parks,
+                    supports_early_delivery: settings.supports_early_delivery,
                     ..queue_settings(&queue.arguments())
                 };
                 assert_eq!(previewed, settings, "seed {seed}: {spec:?}");

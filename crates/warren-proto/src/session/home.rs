@@ -57,6 +57,7 @@ wire_oneof! {
         Credit { subscription, messages, bytes } <=> Credit(wire::Credit { subscription, messages, bytes }),
         SetPrefetch { subscription, prefetch } <=> SetPrefetch(wire::SetPrefetch { subscription, prefetch }),
         Learned { up_to_seq } <=> Learned(wire::Learned { up_to_seq }),
+        Relocated { queue } <=> Relocated(wire::Relocated { queue }),
     }
     to_wire {
         Self::Publish { first_seq, messages } => Frame::Publish(wire::PublishBatch {
@@ -149,7 +150,7 @@ wire_oneof! {
 }
 
 wire_structs! {
-    Attach <=> wire::Attach { session, epoch, node, incarnation, subscriptions, held }
+    Attach <=> wire::Attach { session, epoch, node, incarnation, subscriptions, held, resends, early }
     Held <=> wire::Held { queue, subscription, ranges via Ranges }
 }
 
@@ -167,6 +168,7 @@ fn publish_to_wire(publish: &SessionPublish) -> wire::Publish {
         has_trusted_id: publish.has_trusted_id,
         is_redrive: publish.is_redrive,
         is_move: publish.is_move,
+        awaits_commit: publish.awaits_commit,
     }
 }
 
@@ -197,6 +199,7 @@ fn publish_batch_from_wire(batch: wire::PublishBatch) -> Result<HomeFrame, Decod
             has_trusted_id: publish.has_trusted_id,
             is_redrive: publish.is_redrive,
             is_move: publish.is_move,
+            awaits_commit: publish.awaits_commit,
         })
     })?;
     Ok(HomeFrame::Publish { first_seq: batch.first_seq, messages })

@@ -24,8 +24,8 @@ impl LeaderFrame {
         use wire::leader_frame::Frame;
         let mut pace = None;
         let frame = match self {
-            Self::Attached { epoch, last_seq } => {
-                Frame::Attached(wire::Attached { epoch: *epoch, last_seq: *last_seq })
+            Self::Attached { epoch, last_seq, opened_at } => {
+                Frame::Attached(wire::Attached { epoch: *epoch, last_seq: *last_seq, opened_at: *opened_at })
             }
             Self::Confirmed { up_to_seq, rejected } => {
                 let (up_to_seq, rejected) = (*up_to_seq, rejected.clone());
@@ -36,14 +36,18 @@ impl LeaderFrame {
                 Frame::Confirmed(wire::Confirmed { up_to_seq: 0, rejected: Vec::new(), gone })
             }
             Self::Settled { up_to_seq } => Frame::Settled(wire::Settled { up_to_seq: *up_to_seq }),
-            Self::Deliver { subscription, queue, deliveries, active_since, more } => {
+            Self::Deliver { subscription, queue, deliveries, active_since, more, uncommitted } => {
                 Frame::Deliver(wire::Deliver {
                     subscription: subscription.0,
                     queue: queue.0,
                     deliveries: deliveries.to_wire(),
                     active_since: *active_since,
                     more: *more,
+                    uncommitted: uncommitted.to_wire(),
                 })
+            }
+            Self::Located { queue, deliveries } => {
+                Frame::Located(wire::Located { queue: queue.0, deliveries: deliveries.to_wire() })
             }
             Self::Subscribed { subscription, outcome, next_offset, order, active_since } => {
                 Frame::Subscribed(wire::SubscribeReply {
@@ -95,8 +99,8 @@ impl LeaderFrame {
             return Ok(Self::Pace { queue: QueueId(pace.queue), pause_ms: pace.pause_ms });
         }
         Ok(match frame.frame.ok_or(DecodeError::Unknown { what: FRAME_NAME })? {
-            Frame::Attached(attached) => {
-                Self::Attached { epoch: attached.epoch, last_seq: attached.last_seq }
+            Frame::Attached(wire::Attached { epoch, last_seq, opened_at }) => {
+                Self::Attached { epoch, last_seq, opened_at }
             }
             Frame::Confirmed(wire::Confirmed { gone, .. }) if !gone.is_empty() => {
                 check_limit(FRAME_NAME, "confirmed.gone", gone.len(), MAX_ITEMS)?;
@@ -116,6 +120,11 @@ impl LeaderFrame {
                 deliveries: Wire::from_wire(deliver.deliveries, CONTEXT.field("deliver.deliveries"))?,
                 active_since: deliver.active_since,
                 more: deliver.more,
+                uncommitted: Wire::from_wire(deliver.uncommitted, CONTEXT.field("deliver.uncommitted"))?,
+            },
+            Frame::Located(located) => Self::Located {
+                queue: QueueId(located.queue),
+                deliveries: Wire::from_wire(located.deliveries, CONTEXT.field("located.deliveries"))?,
             },
             Frame::Subscribed(reply) => Self::Subscribed {
                 subscription: SubscriptionId(reply.subscription),

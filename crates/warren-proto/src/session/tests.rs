@@ -12,6 +12,9 @@ use warren_types::{
 use super::*;
 use crate::DecodeError;
 use crate::generated::session as wire;
+use crate::shard::PublishKey;
+
+const KEY: PublishKey = PublishKey { session: SessionId(u64::MAX), seq: 9 };
 
 fn range(first: u64, last: u64) -> PositionRange {
     PositionRange { first: Position(first), last: Position(last) }
@@ -54,6 +57,7 @@ fn a_message_of_the_maximum_size_round_trips() {
         deliveries,
         active_since: 0,
         more: false,
+        uncommitted: None,
     };
     assert!(LeaderFrame::decode(leader.encode(&Envelope::default())).unwrap().0 == leader);
 }
@@ -107,7 +111,10 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
                 Held { queue, subscription: Some(SubscriptionId(0)), ranges: ranges.clone() },
                 Held { queue, subscription: None, ranges: ranges.clone() },
             ],
+            resends: vec![Resend { up_to_seq: 6, opened_at: 7 }],
+            early: vec![EarlyClaim { queue, position: Position(8), key: KEY }],
         }),
+        HomeFrame::Relocated { queue },
         HomeFrame::Publish {
             first_seq: 4,
             messages: vec![
@@ -120,6 +127,7 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
                     has_trusted_id: true,
                     is_redrive: true,
                     is_move: true,
+                    awaits_commit: true,
                     is_mandatory: false,
                 },
                 SessionPublish { queues: vec![queue], ..SessionPublish::default() },
@@ -168,7 +176,13 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
 fn every_kind_of_leader_frame_survives_a_round_trip() {
     let subscription = SubscriptionId(5);
     let mut frames = vec![
-        LeaderFrame::Attached { epoch: 1, last_seq: 0 },
+        LeaderFrame::Attached { epoch: 1, last_seq: 0, opened_at: 4 },
+        LeaderFrame::Located {
+            queue: QueueId(1),
+            deliveries: [None, Some(Position(3))]
+                .map(|moved_to| Location { position: Position(2), moved_to })
+                .into(),
+        },
         LeaderFrame::Confirmed { up_to_seq: 9, rejected: vec![3, 5] },
         LeaderFrame::Gone { seqs: vec![4, 7] },
         LeaderFrame::Settled { up_to_seq: 2 },
@@ -178,6 +192,7 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
             deliveries: vec![delivery()],
             active_since: 3 << 32 | 1,
             more: true,
+            uncommitted: Some(Uncommitted { keys: vec![KEY], admitted: 5, applied: 4 }),
         },
         LeaderFrame::Drained { subscription, limit: 9 },
         LeaderFrame::Cancelled { subscription },
@@ -305,6 +320,7 @@ fn a_decoded_body_is_a_slice_of_the_frame() {
         deliveries: vec![delivery()],
         active_since: 0,
         more: false,
+        uncommitted: None,
     };
     let bytes = deliver.encode(&Envelope::default());
     let whole = bytes.as_ptr_range();

@@ -58,6 +58,7 @@ pub(super) fn op(op: wire::Op) -> Result<Op, DecodeError> {
         wire::op::Op::Unreserve(unreserve) => {
             Op::Unreserve { queue: QueueId(unreserve.queue), after: Position(unreserve.after) }
         }
+        wire::op::Op::Skip(skip) => Op::Skip { queue: QueueId(skip.queue), up_to: Position(skip.up_to) },
         wire::op::Op::Reserve(reserve) => {
             Op::Reserve { queue: QueueId(reserve.queue), up_to: Position(reserve.up_to) }
         }

@@ -136,7 +136,7 @@ fn op_body_size(op: &Op) -> usize {
             uint_size(queue.0) + uint_size(reason.wire()) + ranges_size(ranges)
         }
         Op::Return { queue, ranges } => uint_size(queue.0) + ranges_size(ranges),
-        Op::Reserve { queue, up_to } | Op::Unreserve { queue, after: up_to } => {
+        Op::Reserve { queue, up_to } | Op::Unreserve { queue, after: up_to } | Op::Skip { queue, up_to } => {
             uint_size(queue.0) + uint_size(up_to.0)
         }
         Op::Purge { queue, up_to, keep } => uint_size(queue.0) + uint_size(up_to.0) + ranges_size(keep),
@@ -169,6 +169,7 @@ fn put_op(op: &Op, out: &mut BytesMut) {
         Op::Import(_) => 12,
         Op::History(_) => 13,
         Op::Unreserve { .. } => 14,
+        Op::Skip { .. } => 15,
     };
     put_nested(field, op_body_size(op), out);
     match op {
@@ -183,7 +184,7 @@ fn put_op(op: &Op, out: &mut BytesMut) {
             // `Return` has no field between its queue and its ranges.
             put_ranges_at(2, ranges, out);
         }
-        Op::Reserve { queue, up_to } | Op::Unreserve { queue, after: up_to } => {
+        Op::Reserve { queue, up_to } | Op::Unreserve { queue, after: up_to } | Op::Skip { queue, up_to } => {
             put_uint(1, queue.0, out);
             put_uint(2, up_to.0, out);
         }

@@ -121,6 +121,7 @@ fn any_op() -> impl Strategy<Value = Op> {
         any_number().prop_map(|session| Op::CloseSession { session: SessionId(session) }),
         queue().prop_map(|queue| Op::MarkUsed { queue }),
         (queue(), any_number()).prop_map(|(queue, after)| Op::Unreserve { queue, after: Position(after) }),
+        (queue(), any_number()).prop_map(|(queue, up_to)| Op::Skip { queue, up_to: Position(up_to) }),
         queue().prop_map(|queue| Op::OpenStream { queue }),
         (queue(), any::<[u64; 3]>()).prop_map(|(queue, [position, messages, bytes])| Op::TrimStream {
             queue,

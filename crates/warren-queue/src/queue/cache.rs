@@ -73,7 +73,7 @@ pub(crate) struct LoadRequest {
     pub(crate) after: Position,
     pub(crate) max_messages: u32,
     pub(crate) max_bytes: u64,
-    /// The lane's last position when the read was requested. A read that reaches the end covers all positions
+    /// The lane's last stored position when the read was requested. A read that reaches the end covers all positions
     /// up to it.
     tail: Position,
 }
@@ -92,15 +92,16 @@ impl Queue {
             return None;
         }
         if let Some(dead) = self.inventory.dead_letters().start_next_read() {
+            let tail = self.stored_tail(LaneId::at(dead.first));
             let lane = self.lanes.at(dead.first);
-            if lane.loading.is_some() {
+            if lane.loading.is_some() || dead.first > tail {
                 return None;
             }
             let request = LoadRequest {
                 after: before(dead.first),
                 max_messages: u32::try_from(dead.count()).unwrap_or(LOAD_MESSAGES).min(LOAD_MESSAGES),
                 max_bytes: LOAD_BYTES,
-                tail: lane.tail(),
+                tail,
             };
             lane.loading = Some(request);
             return Some(request);
@@ -115,9 +116,14 @@ impl Queue {
             Some(None) if !self.exceeds_limit() => return None,
             Some(None) | None => self.lane_with_unloaded_head(now)?,
         };
+        let tail = self.stored_tail(id);
         let lane = self.lanes.get_mut(id);
         let ReadNeed::After(after) = lane.next_read() else { return None };
-        let request = LoadRequest { after, max_messages, max_bytes: capacity, tail: lane.tail() };
+        if after >= tail {
+            // The message was returned before its commit, which serves the queue again.
+            return None;
+        }
+        let request = LoadRequest { after, max_messages, max_bytes: capacity, tail };
         lane.loading = Some(request);
         Some(request)
     }

@@ -11,6 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use warren_proto::session::{ConsumerCredit, Delivery, PREFETCH_PAUSED, Subscribe};
+use warren_proto::shard::PublishKey;
 use warren_types::history::Actor;
 use warren_types::{AckMode, SessionId, SubscriptionId};
 
@@ -49,6 +50,8 @@ pub(crate) struct Consumer {
     pub(crate) suspended: bool,
     /// Deliveries chosen in this flush, to be sent in one frame.
     pub(crate) outbox: Vec<Delivery>,
+    /// The publishes of the last ones, which are not committed.
+    pub(super) uncommitted: Vec<PublishKey>,
     in_rotation: bool,
     actor: Actor,
     /// The consumer's place in the order of subscription.
@@ -204,6 +207,7 @@ impl Consumers {
             in_flight_bytes: 0,
             suspended: false,
             outbox: Vec::new(),
+            uncommitted: Vec::new(),
             in_rotation: false,
             actor: subscribe.actor.clone(),
             order,
@@ -377,9 +381,10 @@ impl Consumers {
         self.all.get(&key).is_some_and(|consumer| consumer.auto_ack)
     }
 
-    /// Takes the deliveries chosen for the consumer in this flush.
-    pub(crate) fn take_outbox(&mut self, key: ConsumerKey) -> Vec<Delivery> {
-        self.all.get_mut(&key).map_or_else(Vec::new, |consumer| std::mem::take(&mut consumer.outbox))
+    /// Takes the deliveries chosen for the consumer in this flush, and the publishes of those that are not committed.
+    pub(crate) fn take_outbox(&mut self, key: ConsumerKey) -> (Vec<Delivery>, Vec<PublishKey>) {
+        let take = |of: &mut Consumer| (std::mem::take(&mut of.outbox), std::mem::take(&mut of.uncommitted));
+        self.all.get_mut(&key).map(take).unwrap_or_default()
     }
 
     /// Removes all consumers.

@@ -3,9 +3,10 @@
 
 use warren_message::take_earlier_failures;
 use warren_proto::session::Delivery;
+use warren_proto::shard::PublishKey;
 use warren_types::UnixMillis;
 
-use super::{Cache, ConsumerKey, Get, Holder, Queue, Ready, body_size, size_of};
+use super::{Allowance, Cache, ConsumerKey, Get, Holder, Queue, Ready, body_size, size_of};
 use crate::{DeathReason, WaitTimes};
 
 /// The deliveries of one flush.
@@ -18,6 +19,7 @@ pub(crate) struct DeliveryBatch<'a> {
     pub(crate) gets: Vec<(Get, Option<Delivery>, u64)>,
     /// The host's histogram, to which first deliveries are added.
     pub(crate) wait_times: &'a mut WaitTimes,
+    pub(crate) early: Allowance,
 }
 
 /// The state of the first ready message.
@@ -51,7 +53,7 @@ impl Queue {
 
     fn deliver_round(&mut self, now: UnixMillis, cache: &mut Cache, batch: &mut DeliveryBatch<'_>) {
         self.lanes.set_waits_for_mark(false);
-        if !self.inventory.withheld().is_empty() {
+        if !self.inventory.withheld().is_empty() || self.resent.blocks_deliveries() {
             return;
         }
         if self.awaits_stored_state() {
@@ -72,6 +74,7 @@ impl Queue {
             // behind them are delivered.
             let expired = self.head_has_expired(now);
             let (id, head) = self.lanes.head();
+            let mut uncommitted = None;
             let ready = match head {
                 Head::AwaitsMark if !expired => {
                     self.lanes.set_waits_for_mark(true);
@@ -83,7 +86,12 @@ impl Queue {
                 Head::InWindow | Head::InRequeued | Head::AwaitsMark => self.lanes.get_mut(id).pop(),
                 Head::NotLoaded => return,
                 Head::Empty => {
-                    return self.answer_gets_empty(batch);
+                    self.answer_gets_empty(batch);
+                    let Some((ready, key)) = self.take_candidate(now, cache, &mut batch.early) else {
+                        return;
+                    };
+                    uncommitted = Some(key);
+                    Some(ready)
                 }
             };
             let Some(ready) = ready else { return };
@@ -96,7 +104,7 @@ impl Queue {
             if self.settings.delivery_rate.is_some() {
                 self.advance_clock(now);
             }
-            self.deliver_one(ready, now, batch);
+            self.deliver_one(ready, uncommitted, now, batch);
         }
     }
 
@@ -105,7 +113,13 @@ impl Queue {
         batch.gets.extend(self.consumers.take_gets().map(|get| (get, None, 0)));
     }
 
-    pub(super) fn deliver_one(&mut self, mut ready: Ready, now: UnixMillis, batch: &mut DeliveryBatch<'_>) {
+    pub(super) fn deliver_one(
+        &mut self,
+        mut ready: Ready,
+        uncommitted: Option<PublishKey>,
+        now: UnixMillis,
+        batch: &mut DeliveryBatch<'_>,
+    ) {
         let position = ready.position;
         let body = body_size(&ready.message);
         let earlier_failures = take_earlier_failures(&mut ready.message.properties);
@@ -170,6 +184,7 @@ impl Queue {
             is_first_in_outbox = consumer.outbox.is_empty();
             auto_ack = consumer.auto_ack;
             consumer.outbox.push(delivery(ready, acquired_count));
+            consumer.uncommitted.extend(uncommitted);
             size
         });
         let Some(key) = served else {

@@ -1,7 +1,8 @@
 //! Adds committed messages to a queue. The `shard` module receives them from the log, and `deliver` sends
 //! them to consumers.
 
-use warren_types::{Message, Position, QueueId, UnixMillis};
+use warren_proto::shard::Op;
+use warren_types::{Message, Position, UnixMillis};
 
 use super::policy::NO_EXPIRY;
 use super::{Cache, Queue, Ready, before, body_size, size_of, stored_size};
@@ -24,6 +25,8 @@ impl Queue {
             self.stream_committed(position, message);
             return;
         }
+        let lane = self.lanes.at(position);
+        lane.predicted = lane.predicted.max(position.next());
         let size = stored_size(&message);
         match self.classify(&message) {
             None => self.append(position, message, since, true, cache),
@@ -86,7 +89,7 @@ impl Queue {
         }
     }
 
-    fn append(
+    pub(super) fn append(
         &mut self,
         position: Position,
         message: Message,
@@ -106,7 +109,6 @@ impl Queue {
         debug_assert!(position >= lane.next, "positions must ascend");
         let follows = lane.loaded_to >= lane.tail();
         lane.next = position.next();
-        lane.predicted = lane.predicted.max(lane.next);
         if is_alone {
             (lane.latest_expiry, lane.latest_loaded_expiry) = (UnixMillis(0), UnixMillis(0));
         }
@@ -143,16 +145,9 @@ impl Queue {
         }
     }
 
-    /// Raises the delivered marks far enough for the upcoming deliveries, and calls `reserve` with each new
-    /// mark as a log position. If `piggyback` is set, a record is being proposed anyway, so the marks are
-    /// also raised for consumers that currently have no capacity.
-    pub(crate) fn reserve(
-        &mut self,
-        now: UnixMillis,
-        ahead: u64,
-        piggyback: bool,
-        mut reserve: impl FnMut(QueueId, Position),
-    ) {
+    /// Adds the operations that raise the delivered marks far enough for the upcoming deliveries. If `piggyback` is set,
+    /// a record is being proposed anyway, so the marks are also raised for consumers that currently have no capacity.
+    pub(crate) fn reserve(&mut self, now: UnixMillis, ahead: u64, piggyback: bool, ops: &mut Vec<Op>) {
         if self.schedule.is_stream() {
             return;
         }
@@ -161,21 +156,24 @@ impl Queue {
             // Any message may be next, so the mark stays at the tail. That also tells a new leader which messages are live.
             for lane in self.lanes.iter_mut().filter(|lane| before(lane.predicted) > lane.mark_proposed) {
                 lane.mark_proposed = before(lane.predicted);
-                reserve(lane.id.of(id), lane::stored(lane.mark_proposed));
+                ops.push(Op::Reserve { queue: lane.id.of(id), up_to: lane::stored(lane.mark_proposed) });
             }
+            let lane = self.lanes.get_mut(LaneId::DEFAULT);
+            lane.tail_at_reservation = before(lane.predicted);
             return;
         }
         let mut capacity = self.consumers.capacity(1 << 16).saturating_add(self.consumers.get_count());
         // A client that polls may not return, so it gets no minimum: a single `basic.get` reserves only its own message.
         let ahead =
             if self.consumers.is_empty() { self.usage.is_polled(now).then_some(0) } else { Some(ahead) };
+        ops.extend(self.reserve_ahead(now, capacity, ahead));
         if capacity == 0 && (!piggyback || ahead.is_none()) {
             return;
         }
         self.lanes.visit_in_order(|lane| {
             if let Some(up_to) = lane.next_reservation(now, capacity, ahead, piggyback) {
                 lane.mark_proposed = up_to;
-                reserve(lane.id.of(id), lane::stored(up_to));
+                ops.push(Op::Reserve { queue: lane.id.of(id), up_to: lane::stored(up_to) });
             }
             // Lower priorities get only the capacity that is left.
             let waiting = before(lane.predicted).0.saturating_sub(lane.served().0);

@@ -64,7 +64,13 @@ impl Queue {
         self.lanes.iter().filter(move |_| may_lower).filter_map(|lane| {
             // A stored death below the mark has no size, which the next leader would need above it.
             let deaths = self.inventory.dead_letters().positions().filter(|at| LaneId::at(*at) == lane.id);
-            let mark = deaths.filter(|at| *at <= lane.mark_proposed).fold(lane.last_received(), Ord::max);
+            // The positions of early deliveries must not be assigned again, even if no client has received them.
+            let uncommitted = Some(lane.tail()).filter(|tail| *tail > self.stored_tail(lane.id));
+            let kept = deaths
+                .filter(|at| *at <= lane.mark_proposed)
+                .chain(uncommitted)
+                .chain(self.resent.last_in(lane.id));
+            let mark = kept.fold(lane.last_received(), Ord::max);
             (mark < lane.mark_proposed).then(|| (lane.id.of(self.id), lane::stored(mark)))
         })
     }

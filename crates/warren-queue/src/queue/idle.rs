@@ -111,7 +111,12 @@ impl Queue {
             && self.hosting.timer().is_none()
             && self.hosting.counted_in_flight_bytes() == 0
             && lane.loading.is_none()
-            && (lane.predicted, lane.mark_proposed) == (lane.next, lane.mark);
+            && lane.predicted == lane.next
+            && lane.is_mark_committed()
+            && self.uncommitted.is_none()
+            && self.resent.is_empty()
+            // A handover does not lower the marks of idle queues.
+            && !self.has_unused_mark();
         let is_plain = self.settings.is_known()
             && !self.settings.is_linked
             && self.message_keys.is_none()
@@ -163,6 +168,7 @@ impl Queue {
         !self.settings.is_known()
             || self.usage.deletion().is_decided()
             || self.hosting.has_deferred()
+            || self.has_unused_mark()
             || self.deadlines.is_tracking()
             || self.window.is_some()
             || self.stored.as_ref().is_some_and(|stored| stored.has_purges())

@@ -21,7 +21,7 @@ const MAX_RESERVE_AHEAD: u64 = 4096;
 #[derive(Debug)]
 pub(crate) struct Lane {
     pub(crate) id: LaneId,
-    /// The position that the next applied message gets.
+    /// The position that the next message gets when it is applied or delivered early.
     pub(super) next: Position,
     /// The position that the next message gets once all proposed records are applied.
     pub(crate) predicted: Position,
@@ -29,6 +29,10 @@ pub(crate) struct Lane {
     pub(super) mark: Position,
     /// The delivered mark once all proposed records are applied.
     pub(super) mark_proposed: Position,
+    /// The number of proposed records that lower the mark and are not applied yet.
+    lowerings: u32,
+    /// The last position that was predicted when a record last had the chance to change the mark.
+    pub(super) tail_at_reservation: Position,
     pub(super) recent: RecentDeliveries,
     /// An upper bound on the positions that have ever been delivered.
     pub(super) delivered_to: Position,
@@ -64,6 +68,8 @@ impl Lane {
             predicted: next,
             mark,
             mark_proposed: mark,
+            lowerings: 0,
+            tail_at_reservation: before(next),
             recent: RecentDeliveries::default(),
             delivered_to,
             loaded_to: delivered_to,
@@ -91,7 +97,7 @@ impl Lane {
         }
     }
 
-    /// The highest applied position.
+    /// The highest position that is applied or has been delivered early.
     pub(crate) fn tail(&self) -> Position {
         before(self.next)
     }
@@ -179,7 +185,7 @@ impl Lane {
         piggyback: bool,
     ) -> Option<Position> {
         let (tail, served) = (before(self.predicted), self.served());
-        let chunk = reserve_ahead.map_or(0, |least| self.recent.count(now).min(MAX_RESERVE_AHEAD).max(least));
+        let chunk = self.reserve_size(now, reserve_ahead);
         // If no extra record is needed, raise the mark while some of the reserve is left, because the next credit
         // arrives before the next mark is committed. The fastest queues use up their reserve sooner.
         let share = if chunk < MAX_RESERVE_AHEAD { 4 } else { 2 };
@@ -190,6 +196,11 @@ impl Lane {
         }
         let mark = Position(served.0.saturating_add(capacity).saturating_add(chunk)).min(tail);
         (mark > self.mark_proposed).then_some(mark)
+    }
+
+    /// Returns the number of positions to reserve beyond the consumers' capacity.
+    pub(super) fn reserve_size(&mut self, now: UnixMillis, reserve_ahead: Option<u64>) -> u64 {
+        reserve_ahead.map_or(0, |least| self.recent.count(now).min(MAX_RESERVE_AHEAD).max(least))
     }
 
     /// The lowest position that is in memory.
@@ -265,6 +276,14 @@ impl Lane {
         self.delivered_to = self.loaded_to;
     }
 
+    /// Treats the loaded messages up to `position` as returned, so that this one can leave before the others.
+    pub(super) fn serve_out_of_order(&mut self, position: Position) {
+        while let Some(ready) = self.window.pop_front_if(|ready| ready.position <= position) {
+            self.requeued.insert(ready.position, ready);
+        }
+        self.delivered_to = self.delivered_to.max(position);
+    }
+
     /// Records that a ready message below the delivered mark has never been delivered.
     pub(super) fn mark_undelivered(&mut self, position: Position) {
         match self.requeued.get_mut(&position) {
@@ -275,8 +294,21 @@ impl Lane {
 
     /// Records that the delivered mark `up_to` is committed.
     fn reserved(&mut self, up_to: Position) {
-        self.mark = self.mark.max(up_to);
-        self.mark_proposed = self.mark_proposed.max(up_to);
+        if self.lowerings == 0 {
+            self.mark = self.mark.max(up_to);
+            self.mark_proposed = self.mark_proposed.max(up_to);
+        }
+    }
+
+    /// Lowers the mark at once. The records in flight no longer raise it, because the one being built will undo that.
+    pub(super) fn lower_mark(&mut self, to: Position) {
+        (self.mark, self.mark_proposed) = (self.mark.min(to), to);
+        self.lowerings += 1;
+    }
+
+    /// Whether no record in flight changes the mark.
+    pub(super) fn is_mark_committed(&self) -> bool {
+        self.mark == self.mark_proposed && self.lowerings == 0
     }
 
     /// Removes the returned positions in this range.
@@ -415,6 +447,13 @@ impl Queue {
     /// Records that a lane's delivered mark is committed.
     pub(crate) fn reserved(&mut self, lane: LaneId, up_to: Position) {
         self.lanes.get_mut(lane).reserved(up_to);
+    }
+
+    /// Records that the lowering of a lane's delivered mark is committed.
+    pub(crate) fn unreserved(&mut self, lane: LaneId, after: Position) {
+        let lane = self.lanes.get_mut(lane);
+        lane.lowerings = lane.lowerings.saturating_sub(1);
+        lane.reserved(after);
     }
 
     /// Records that every ready message has been offered to consumers once.

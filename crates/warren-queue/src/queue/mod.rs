@@ -1,7 +1,7 @@
 //! One queue at its leader: its ready messages, unsettled deliveries and consumers.
 //!
 //! Committed messages enter in order (`enqueue`), are delivered to consumers (`deliver`), and leave
-//! when they are settled (`settle`). `recover` takes over from an earlier leader, and `cache` reads
+//! when they are settled (`settle`). `early` lets a message enter before its commit. `recover` takes over from an earlier leader, and `cache` reads
 //! messages back from the store. This module knows sessions only by id, and leaves proposals to
 //! `shard`.
 //!
@@ -35,6 +35,7 @@ pub(crate) mod deletion;
 mod deliver;
 mod delivery_rate;
 mod detail;
+mod early;
 mod enqueue;
 mod forecast;
 mod groups;
@@ -58,6 +59,7 @@ mod redelivery_loops;
 mod removals;
 mod remove;
 mod republish;
+mod resent;
 mod schedule;
 mod settings;
 mod settle;
@@ -86,6 +88,7 @@ pub(crate) use deduplication::{DeduplicationWindow, key};
 pub(crate) use delayed::Delayed;
 pub(crate) use delayed_retry::DelayedRetries;
 pub(crate) use deliver::DeliveryBatch;
+pub(crate) use early::{Allowance, UNCOMMITTED_MAX};
 pub(crate) use groups::stored_size;
 pub(crate) use idle::IdleQueue;
 pub(crate) use lane::Lane;
@@ -185,6 +188,9 @@ pub(crate) struct Queue {
     pub(crate) message_keys: Option<Box<message_keys::MessageKeys>>,
     /// The state that a new leader continues from; `None` if the queue has never had any.
     pub(crate) stored: Option<Box<stored::StoredState>>,
+    /// `None` unless a message that is not applied yet has been delivered, or may be.
+    uncommitted: Option<Box<early::Uncommitted>>,
+    resent: resent::Resent,
 }
 
 impl Queue {
@@ -211,6 +217,8 @@ impl Queue {
             window: None,
             message_keys: None,
             stored: None,
+            uncommitted: None,
+            resent: resent::Resent::default(),
         }
     }
 

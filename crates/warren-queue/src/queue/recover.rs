@@ -81,6 +81,7 @@ impl Queue {
         cache: &mut Cache,
     ) {
         self.inventory.ungranted_mut().take(session, &[EVERYTHING]);
+        self.cancel_relocations(session);
         self.reconcile(session, &claims);
         for (subscription, positions) in &claims {
             self.claim(session, *subscription, &Vec::from_iter(positions.ranges()), cache);
@@ -118,7 +119,7 @@ impl Queue {
     /// Assigns deliveries to a session that claims them. Claims are granted for withheld messages, and for
     /// returned ones that have not been redelivered, including those whose return is still in flight. Other positions
     /// are settled or held by another session.
-    fn claim(
+    pub(super) fn claim(
         &mut self,
         session: SessionId,
         subscription: Option<SubscriptionId>,

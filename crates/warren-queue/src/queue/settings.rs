@@ -81,7 +81,8 @@ impl Settings {
 
     pub(crate) fn is_default(&self) -> bool {
         // Every durable queue parks, but one without other settings has nothing to park.
-        *self.current == QueueSettings { parks: self.current.parks, ..QueueSettings::default() }
+        let QueueSettings { parks, supports_early_delivery, .. } = *self.current;
+        *self.current == QueueSettings { parks, supports_early_delivery, ..QueueSettings::default() }
     }
 
     pub(super) fn replace(&mut self, settings: Arc<QueueSettings>) {

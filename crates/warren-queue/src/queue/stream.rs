@@ -269,7 +269,7 @@ impl Queue {
     pub(crate) fn take_outboxes(&mut self) -> Vec<(ConsumerKey, Vec<Delivery>)> {
         let Some(stream) = self.schedule.stream() else { return Vec::new() };
         let consumers = &mut self.consumers;
-        let outboxes = stream.readers.keys().map(|key| (*key, consumers.take_outbox(*key)));
+        let outboxes = stream.readers.keys().map(|key| (*key, consumers.take_outbox(*key).0));
         outboxes.filter(|(_, outbox)| !outbox.is_empty()).collect()
     }
 

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use warren_proto::session::{Held as HeldFrame, HomeFrame};
+use warren_proto::session::{Delivery, EarlyClaim, Held as HeldFrame, HomeFrame, Location, Uncommitted};
 use warren_types::link::Modification;
 use warren_types::request::{ReturnReason, Settlement};
 use warren_types::{Position, PositionRange, QueueId, SubscriptionId};
 
+use super::early::{EarlyDeliveries, parts};
 use crate::held::{Held, RETURNING_SUBSCRIPTION, SUPERSEDED_LANE};
 use crate::positions::PositionSet;
 
@@ -31,6 +32,7 @@ pub(super) struct DeliveryTracker {
     superseded: BTreeMap<u64, Vec<PositionRange>>,
     /// Whether a client is waiting for the pending settlements and returns to be recorded.
     awaited: bool,
+    early: EarlyDeliveries,
 }
 
 impl DeliveryTracker {
@@ -44,6 +46,7 @@ impl DeliveryTracker {
             first_seq: 1,
             superseded: BTreeMap::new(),
             awaited: false,
+            early: EarlyDeliveries::default(),
         }
     }
 
@@ -81,6 +84,29 @@ impl DeliveryTracker {
         let held = self.held.entry(queue).or_default();
         for position in positions {
             held.insert(position, subscription);
+        }
+    }
+
+    /// Records that the last of these deliveries are not committed.
+    pub(super) fn mark_early(&mut self, queue: QueueId, deliveries: &[Delivery], uncommitted: Uncommitted) {
+        self.early.on_delivered(queue, deliveries, uncommitted);
+    }
+
+    /// Returns the claims to the deliveries that may not be stored. Pending settlements and returns must be collected first.
+    pub(super) fn early_claims(&mut self) -> Vec<EarlyClaim> {
+        let is_held =
+            |queue, position| self.held.get(&queue).is_some_and(|held| held.get(position).is_some());
+        self.early.claims(&mut self.unsettled, is_held)
+    }
+
+    /// Applies the leader's response to such a claim. Pending settlements and returns must be collected first.
+    pub(super) fn locate(&mut self, queue: QueueId, Location { position, moved_to }: Location) {
+        let seq = self.next_seq();
+        self.unsettled.extend(self.early.locate((queue, position), moved_to, seq));
+        let consumer = self.held.get(&queue).and_then(|held| held.get(position)).copied();
+        if let Some((to, consumer)) = moved_to.zip(consumer) {
+            self.release(queue, PositionRange::one(position));
+            self.hold(queue, [to], consumer);
         }
     }
 
@@ -123,7 +149,7 @@ impl DeliveryTracker {
     /// Requeues or rejects deliveries with changes. Pending settlements and returns must be collected first.
     pub(super) fn modify(&mut self, queue: QueueId, ranges: Vec<PositionRange>, modification: Modification) {
         ranges.iter().for_each(|range| self.release(queue, *range));
-        self.unsettled.push_back(HomeFrame::Modify { seq: self.next_seq(), queue, ranges, modification });
+        self.push(HomeFrame::Modify { seq: self.next_seq(), queue, ranges, modification });
     }
 
     /// Requeues deliveries that arrived for a cancelled consumer and were never held.
@@ -157,29 +183,15 @@ impl DeliveryTracker {
         let deferrable = !std::mem::take(&mut self.awaited);
         for (queue, positions) in std::mem::take(&mut self.settling) {
             let (seq, ranges) = (self.next_seq(), positions.ranges().collect());
-            self.unsettled.push_back(HomeFrame::Settle {
-                seq,
-                queue,
-                ranges,
-                rejected: false,
-                failed: false,
-                deferrable,
-            });
+            self.push(HomeFrame::Settle { seq, queue, ranges, rejected: false, failed: false, deferrable });
         }
         for (queue, failed, ranges) in std::mem::take(&mut self.rejecting) {
             let seq = self.next_seq();
-            self.unsettled.push_back(HomeFrame::Settle {
-                seq,
-                queue,
-                ranges,
-                rejected: true,
-                failed,
-                deferrable,
-            });
+            self.push(HomeFrame::Settle { seq, queue, ranges, rejected: true, failed, deferrable });
         }
         for ((queue, reason), positions) in std::mem::take(&mut self.returning) {
             let (seq, ranges) = (self.next_seq(), positions.ranges().collect());
-            self.unsettled.push_back(HomeFrame::Return {
+            self.push(HomeFrame::Return {
                 seq,
                 queue,
                 ranges,
@@ -190,7 +202,7 @@ impl DeliveryTracker {
         if !deferrable && self.last_is_deferrable() {
             // The awaited settlement was already sent; an empty one asks the leader to flush it.
             let (seq, queue) = (self.next_seq(), QueueId(0));
-            self.unsettled.push_back(HomeFrame::Settle {
+            self.push(HomeFrame::Settle {
                 seq,
                 queue,
                 ranges: Vec::new(),
@@ -223,13 +235,8 @@ impl DeliveryTracker {
             });
         }
         for frame in self.unsettled.iter_mut().rev() {
-            let (HomeFrame::Settle { seq, queue, ranges, .. }
-            | HomeFrame::Return { seq, queue, ranges, .. }
-            | HomeFrame::Modify { seq, queue, ranges, .. }) = frame
-            else {
-                continue;
-            };
-            let later = later.entry(*queue).or_default();
+            let Some((seq, queue, ranges)) = parts(frame) else { continue };
+            let later = later.entry(queue).or_default();
             let mut kept = PositionSet::new();
             for range in std::mem::take(ranges) {
                 kept.insert_range(range);
@@ -318,6 +325,13 @@ impl DeliveryTracker {
             }
             Some(_) | None => self.rejecting.push((queue, failed, vec![range])),
         }
+    }
+
+    fn push(&mut self, mut frame: HomeFrame) {
+        for (queue, moved) in self.early.on_settled(&mut frame) {
+            self.release(queue, PositionRange::one(moved));
+        }
+        self.unsettled.push_back(frame);
     }
 
     fn release(&mut self, queue: QueueId, range: PositionRange) {

@@ -9,7 +9,8 @@ mod receive;
 use std::collections::{BTreeMap, VecDeque};
 
 use warren_proto::session::{
-    Attach, ConsumerCredit, Delivery, HomeFrame, SessionRequest, SessionResponse, Subscribe, SubscribeOutcome,
+    Attach, ConsumerCredit, Delivery, HomeFrame, Resend, SessionRequest, SessionResponse, Subscribe,
+    SubscribeOutcome,
 };
 use warren_types::link::Modification;
 use warren_types::request::{Grant, ReturnReason, Settlement};
@@ -156,6 +157,10 @@ pub struct HomeSession {
     first_seq: u64,
     /// The number of `unconfirmed` publishes sent since the session last attached.
     sent: usize,
+    /// The `opened_at` of the leader that they were sent to.
+    opened_at: u64,
+    /// The publishes that were sent on earlier streams. Some may have been confirmed since.
+    resends: Vec<Resend>,
     consumers: BTreeMap<SubscriptionId, Consumer>,
     holding: DeliveryTracker,
     /// Whether the next flush sends settlements before publishes. A client that acks a message and then
@@ -177,6 +182,8 @@ impl HomeSession {
             unconfirmed_bytes: 0,
             first_seq: 1,
             sent: 0,
+            opened_at: 0,
+            resends: Vec::new(),
             consumers: BTreeMap::new(),
             holding: DeliveryTracker::new(),
             settles_first: false,
@@ -189,9 +196,10 @@ impl HomeSession {
     /// than any used before.
     pub fn connected(&mut self, epoch: u64, outputs: &mut Vec<HomeOutput>) {
         self.holding.collect();
+        let early = self.holding.early_claims();
         self.holding.remove_superseded();
         self.link = Link::Attaching { epoch };
-        self.sent = 0;
+        self.prepare_resends();
         self.credit.clear();
         outputs.push(HomeOutput::Send(HomeFrame::Attach(Attach {
             session: self.config.session,
@@ -200,6 +208,8 @@ impl HomeSession {
             incarnation: self.config.incarnation,
             subscriptions: self.consumers.values().map(|consumer| consumer.subscribe.clone()).collect(),
             held: self.holding.claims(),
+            resends: self.resends.clone(),
+            early,
         })));
         // Settlements are resent after the claims, so that the leader finds their deliveries.
         // Duplicates are harmless.
@@ -210,8 +220,17 @@ impl HomeSession {
     pub fn disconnected(&mut self) {
         self.link = Link::Down;
         self.requests.retain(|_, pending| pending.is_awaited);
-        self.sent = 0;
+        self.prepare_resends();
         self.credit.clear();
+    }
+
+    /// Notes which leader has received the unconfirmed publishes that were sent for the first time.
+    fn prepare_resends(&mut self) {
+        let end = self.first_seq + std::mem::take(&mut self.sent) as u64;
+        self.resends.retain(|resend| resend.up_to_seq >= self.first_seq);
+        if end > self.resends.last().map_or(self.first_seq, |last| last.up_to_seq + 1) {
+            self.resends.push(Resend { up_to_seq: end - 1, opened_at: self.opened_at });
+        }
     }
 
     /// Whether a leader has accepted the attachment.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use warren_proto::session::{HomeFrame, LeaderFrame, SessionRequest};
+use warren_proto::session::{HomeFrame, LeaderFrame, Resend, SessionRequest};
 use warren_types::{NodeId, QueueId, RequestId, SessionId, SubscriptionId, UnixMillis};
 
 use crate::{Output, SessionKey};
@@ -64,6 +64,8 @@ pub(crate) struct Session {
     pub(crate) gone: VecDeque<u64>,
     /// Whether the session has just attached and is resending its unrecorded frames.
     pub(crate) is_resending: bool,
+    /// The publishes that the home node had sent before it last attached.
+    pub(crate) resends: Vec<Resend>,
     /// The sequence number of the last return that this leader has processed.
     pub(crate) returned_seq: u64,
     /// The value of `returned_seq` when the session last attached.
@@ -75,6 +77,11 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    /// Whether a publish from before the session last attached has yet to be applied.
+    pub(crate) fn has_resends(&self) -> bool {
+        self.resends.last().is_some_and(|last| Some(last.up_to_seq) > self.applied_seq)
+    }
+
     /// Returns the refused publishes that are applied and not yet reported on this stream, and
     /// marks them as reported.
     pub(crate) fn take_unreported_rejections(&mut self, up_to_seq: u64) -> Vec<u64> {

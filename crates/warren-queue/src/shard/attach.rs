@@ -42,6 +42,7 @@ impl HostLeader {
         session.epoch = attach.epoch;
         session.holds_resources = true;
         session.is_resending = true;
+        session.resends.clone_from(&attach.resends);
         let claimants = attach.held.iter().filter_map(|held| held.subscription);
         session.highest_subscription = claimants.fold(session.highest_subscription, Ord::max);
         session.returned_before_attach = session.returned_seq;
@@ -57,10 +58,12 @@ impl HostLeader {
             // Rejected publishes must be reported before `Attached`, which confirms all other publishes.
             outputs.push(Output::Send(key, LeaderFrame::Confirmed { up_to_seq: last_seq, rejected }));
         }
-        outputs.push(Output::Send(key, LeaderFrame::Attached { epoch: attach.epoch, last_seq }));
+        let opened_at = self.resends.opened_at();
+        outputs.push(Output::Send(key, LeaderFrame::Attached { epoch: attach.epoch, last_seq, opened_at }));
 
         self.apply_claims(now, directory, id, &attach);
         self.sync_subscriptions(now, directory, id, &attach, outputs);
+        self.claim_early(attach.node, id, &attach.early, outputs);
         self.stop_waiting_for(attach.node);
         self.finish_takeover(now, directory, outputs);
     }
@@ -245,7 +248,11 @@ impl HostLeader {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         session.holds_resources = false;
         let subscriptions: Vec<SubscriptionId> = session.subscriptions.keys().copied().collect();
+        self.resends.drop_claims(id);
         for queue in self.queues.values_mut() {
+            if queue.cancel_relocations(id) {
+                self.worklist.touch(queue);
+            }
             // The node failed, not its clients, so this does not count as a failed delivery, either
             // here or in the log.
             if !queue

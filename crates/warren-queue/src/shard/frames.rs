@@ -1,7 +1,7 @@
 //! Handles the frames of attached sessions: publishes, settlements, returns and credit.
 
 use warren_proto::session::{HomeFrame, LeaderFrame};
-use warren_proto::shard::EnqueuedMessage;
+use warren_proto::shard::{EnqueuedMessage, PublishKey};
 use warren_types::history::{Cause, RemovalReason};
 use warren_types::request::Settlement;
 use warren_types::{PositionRange, QueueId, SessionId, SessionPublish, UnixMillis};
@@ -12,7 +12,7 @@ use crate::held::SUPERSEDED_LANE;
 use crate::lane::LaneId;
 use crate::queue::ReturnMode;
 use crate::session::leader::Blocker;
-use crate::{DeathReason, Output, QueueDirectory};
+use crate::{DeathReason, Output, QueueDirectory, TakeoverBug};
 
 impl HostLeader {
     pub(super) fn on_frame(
@@ -129,6 +129,12 @@ impl HostLeader {
             HomeFrame::Request { request, kind } => {
                 self.on_request(now, directory, session, request, kind, outputs);
             }
+            HomeFrame::Relocated { queue } => {
+                if let Some(queue) = self.queues.get_mut(&queue) {
+                    queue.on_relocated(session);
+                    self.worklist.touch(queue);
+                }
+            }
         }
     }
 
@@ -155,6 +161,7 @@ impl HostLeader {
     ) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         let before = session.admitted_seq;
+        let resends = if session.has_resends() { session.resends.clone() } else { Vec::new() };
         let Some(repeated) = session.admit(first_seq, messages.len() as u64) else {
             if let Some(key) = self.detach(id, now) {
                 outputs.push(Output::Send(key, LeaderFrame::NotLeader));
@@ -164,6 +171,10 @@ impl HostLeader {
         let skip = usize::try_from(repeated).unwrap_or(usize::MAX);
         let mut rest = (first_seq..).zip(messages).skip(skip);
         while let Some((seq, mut publish)) = rest.next() {
+            let sent_to =
+                resends.iter().find(|resend| seq <= resend.up_to_seq).map(|resend| resend.opened_at);
+            // Only the first leader that receives a publish may deliver it early.
+            publish.awaits_commit |= sent_to.is_some();
             let Some(extras) = self.admit(now, directory, id, seq, &mut publish, outputs) else {
                 let messages = std::iter::once(publish).chain(rest.map(|(_, publish)| publish)).collect();
                 if let Some(session) = self.sessions.get_mut(&id) {
@@ -175,6 +186,9 @@ impl HostLeader {
                 return;
             };
             let SessionPublish { queues, message, .. } = publish;
+            if let Some(sent_to) = sent_to.filter(|_| !self.config.has_bug(TakeoverBug::ForgetResends)) {
+                self.resends.on_resent(PublishKey { session: id, seq }, sent_to, &queues);
+            }
             // A publish without destination queues needs no storage. Only its sequence number is recorded,
             // not its body.
             let message = if queues.is_empty() { warren_types::Message::default() } else { message };

@@ -4,7 +4,7 @@
 use warren_message::PublishId;
 use warren_message::scheduling::{delivery_time, remove_exchange_delay};
 use warren_proto::session::{LeaderFrame, SessionResponse};
-use warren_proto::shard::EnqueuedMessage;
+use warren_proto::shard::{EnqueuedMessage, PublishKey};
 use warren_types::history::Cause;
 use warren_types::parking::ParkCause;
 use warren_types::{
@@ -224,6 +224,7 @@ impl HostLeader {
             has_trusted_id,
             is_redrive,
             is_move,
+            awaits_commit,
             ..
         } = publish;
         let publish_id = if *has_trusted_id { PublishId::of(message) } else { None };
@@ -266,6 +267,8 @@ impl HostLeader {
         }
         // A publish to several queues has been checked above, and cannot wait once it is in one of them.
         let may_wait = queues.len() == 1 && !is_backlog;
+        let may_deliver_early = !(*awaits_commit || is_move || publish_id.is_some());
+        let mut is_keyed = false;
         let (mut refused, mut known, mut removed, mut keys) = (false, true, false, Vec::new());
         // The original of a refused move stays in its queue, so a copy in another queue would be a duplicate.
         if is_move && queues.len() > 1 {
@@ -373,12 +376,17 @@ impl HostLeader {
             } else {
                 queue.admit(lane, message, now)
             };
+            let is_candidate = may_deliver_early
+                && lane == LaneId::DEFAULT
+                && queue.offer_early(PublishKey { session, seq }, message);
+            let needs_serving = (has_state_to_store || is_candidate) && !queue.hosting.is_touched();
             let has_message_keys = queue.settings.has_message_keys;
+            is_keyed |= has_message_keys;
             if queue.lanes.order().is_unstored() {
                 self.store_order(*id);
             }
             self.worklist.mark_changed(*id);
-            if has_state_to_store {
+            if needs_serving {
                 self.touch(*id);
             }
             self.admission.expect_message_keys(has_message_keys);
@@ -399,10 +407,10 @@ impl HostLeader {
         if refused && let Some(session) = self.sessions.get_mut(&session) {
             session.rejected.push_back(seq);
         }
-        known.then_some(PublishExtras { refused, keys })
+        known.then_some(PublishExtras { refused, is_keyed, keys })
     }
 
-    /// Stops counting an admitted message as pending, because it was applied or never will be.
+    /// Stops counting an admitted message as pending, because it will never be applied.
     pub(super) fn finish_admission(&mut self, message: &EnqueuedMessage) {
         message.queues.iter().for_each(|lane| self.finish_admission_in(*lane, &message.message));
     }
@@ -412,6 +420,7 @@ impl HostLeader {
         let (id, lane) = LaneId::split(lane);
         if let Some(queue) = self.queues.get_mut(&id) {
             queue.finish_admission(lane, message);
+            queue.drop_candidates();
             self.worklist.mark_changed(id);
         }
     }

@@ -58,6 +58,7 @@ impl HostLeader {
                 | Op::CloseSession { .. }
                 | Op::Refuse { .. }
                 | Op::Unreserve { .. }
+                | Op::Skip { .. }
                 | Op::MarkUsed { .. }
                 | Op::OpenStream { .. }
                 | Op::TrimStream { .. }

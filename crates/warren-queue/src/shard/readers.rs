@@ -17,8 +17,14 @@ impl HostLeader {
             let total = queue.meter.total_mut();
             *(if auto_ack { &mut total.deliver_no_ack } else { &mut total.deliver }) +=
                 deliveries.len() as u64;
-            let frame =
-                LeaderFrame::Deliver { subscription, queue: id, deliveries, active_since: 0, more: false };
+            let frame = LeaderFrame::Deliver {
+                subscription,
+                queue: id,
+                deliveries,
+                active_since: 0,
+                more: false,
+                uncommitted: None,
+            };
             self.sessions.send(session, frame, outputs);
         }
         for ((session, subscription), limit) in queue.finish_drains(now) {

@@ -1,16 +1,17 @@
 //! Turns pending operations into records, and applied records into confirms and enqueued messages.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use warren_proto::session::LeaderFrame;
-use warren_proto::shard::{AppliedRecord, Enqueue, Op, Record};
+use warren_proto::shard::{AppliedRecord, Enqueue, Op, PublishKey, Record, ResentMessage};
 use warren_types::{Position, QueueId, UnixMillis};
 
 use super::{HostLeader, deduplication};
-use crate::batcher::{Completions, INTERNAL_SESSION, RecordLimits};
+use crate::batcher::{Completions, INTERNAL_SESSION};
 use crate::buffers::SourceRecord;
 use crate::group_commit::GroupCommit;
-use crate::lane::LaneId;
+use crate::lane::{LaneId, stored};
+use crate::queue::stored_size;
 use crate::{Output, QueueDirectory};
 
 /// The records in flight, and the timing of the next one.
@@ -52,6 +53,10 @@ impl Proposals {
         publish <= self.applied
     }
 
+    pub(super) fn applied(&self) -> u64 {
+        self.applied
+    }
+
     pub(super) fn counted(&self) -> u64 {
         self.counted
     }
@@ -85,9 +90,9 @@ impl HostLeader {
     /// Proposes pending operations, one record per free slot. Delivered marks are piggybacked on
     /// these records. A mark gets its own record only if a delivery is waiting for it.
     pub(super) fn propose(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
-        let limits = RecordLimits { bytes: self.config.record_bytes, messages: self.config.record_messages };
         self.update_batch_deadline(now);
-        while self.proposals.in_flight.len() < self.config.proposals_in_flight.max(1)
+        while !self.has_position_conflict()
+            && self.proposals.in_flight.len() < self.config.proposals_in_flight.max(1)
             && self.proposals.in_flight_bytes < self.config.in_flight_bytes
             && (self.batcher.has_ops() && self.proposals.batch_deadline.is_none()
                 || !self.proposals.awaiting_mark.is_empty())
@@ -98,18 +103,20 @@ impl HostLeader {
                 self.queues.contains_key(&id) || self.idle.contains(id)
             };
             let needs_record = self.batcher.needs_record();
-            let (mut ops, completions) = self.batcher.take(limits, exists);
+            let (mut ops, completions) = self.batcher.take(self.config.record_limits(), exists);
             self.set_acked_rejection_seq(&mut ops);
             if self.admission.has_message_keys() {
                 self.apply_message_keys(now, &mut ops);
             }
             let mut piggybacked = self.predict_positions(&mut ops);
+            if self.has_position_conflict() {
+                return;
+            }
             let alone = piggybacked.is_empty();
             piggybacked.append(&mut self.proposals.awaiting_mark);
             for id in piggybacked {
                 let Some(queue) = self.queues.get_mut(&id) else { continue };
-                let reserve = |queue, up_to| ops.push(Op::Reserve { queue, up_to });
-                queue.reserve(now, self.config.reserve_ahead, !alone, reserve);
+                queue.reserve(now, self.config.reserve_ahead, !alone, &mut ops);
             }
             if ops.is_empty() && !needs_record {
                 // The awaited mark is already in flight.
@@ -164,11 +171,11 @@ impl HostLeader {
 
     /// Predicts the positions that the record will assign, and returns the queues whose marks can
     /// be piggybacked. Also ties deduplication keys to the positions of their messages, and settles
-    /// the keys of settled messages.
+    /// the keys of settled messages. A resent publish that may have been delivered is recorded as such.
     fn predict_positions(&mut self, ops: &mut Vec<Op>) -> BTreeSet<QueueId> {
         let mut piggybacked = BTreeSet::new();
         let mut last = None;
-        let mut released = Vec::new();
+        let (mut released, mut resent, mut marks) = (Vec::new(), Vec::new(), BTreeMap::new());
         for op in ops.iter_mut() {
             match op {
                 Op::Enqueue(enqueue) => {
@@ -187,8 +194,18 @@ impl HostLeader {
                             } else if lane == LaneId::STATE || lane == LaneId::GROUP_INDEX {
                                 piggybacked.insert(id);
                             } else if lane.is_ready() && !queue.schedule.is_stream() {
-                                let lane = queue.lanes.get_mut(lane);
-                                lane.predicted = lane.predicted.next();
+                                let key = PublishKey { session: enqueue.session, seq: enqueued.seq };
+                                let predicted = &mut queue.lanes.get_mut(lane).predicted;
+                                let position = std::mem::replace(predicted, predicted.next());
+                                if !queue.may_assign(position, key) {
+                                    self.early.report_conflict();
+                                }
+                                if self.resends.on_proposed(id, key, position) {
+                                    resent.push(ResentMessage { queue: id, key, position });
+                                    if queue.expect_resent(position, stored_size(&enqueued.message)) {
+                                        marks.insert(lane.of(id), stored(position));
+                                    }
+                                }
                                 if last.replace(id) != Some(id) {
                                     piggybacked.insert(id);
                                 }
@@ -212,6 +229,7 @@ impl HostLeader {
                 | Op::CloseSession { .. }
                 | Op::Refuse { .. }
                 | Op::Unreserve { .. }
+                | Op::Skip { .. }
                 | Op::MarkUsed { .. }
                 | Op::OpenStream { .. }
                 | Op::TrimStream { .. }
@@ -220,6 +238,8 @@ impl HostLeader {
             }
         }
         ops.append(&mut released);
+        ops.extend(marks.into_iter().map(|(queue, up_to)| Op::Reserve { queue, up_to }));
+        self.record_resent(resent, ops);
         piggybacked
     }
 
@@ -278,6 +298,13 @@ impl HostLeader {
                         self.worklist.touch(queue);
                     }
                 }
+                Op::Unreserve { queue, after } => {
+                    let (queue, lane) = LaneId::split(queue);
+                    if let Some(queue) = self.queues.get_mut(&queue) {
+                        queue.unreserved(lane, lane.position(after));
+                        self.worklist.touch(queue);
+                    }
+                }
                 Op::History(change) => self.histories.on_applied(&change),
                 Op::OpenStream { queue } => {
                     if let Some(queue) = self.queues.get_mut(&queue) {
@@ -291,7 +318,7 @@ impl HostLeader {
                 | Op::DropQueue { .. }
                 | Op::CloseSession { .. }
                 | Op::Refuse { .. }
-                | Op::Unreserve { .. }
+                | Op::Skip { .. }
                 | Op::MarkUsed { .. } => {}
                 // Only a standby imports, and it hosts no queues.
                 Op::Import(_) => {}
@@ -300,6 +327,7 @@ impl HostLeader {
         if let Some(completions) = self.proposals.in_flight.pop_front() {
             self.proposals.in_flight_bytes = self.proposals.in_flight_bytes.saturating_sub(completions.bytes);
             self.proposals.applied = completions.last_publish;
+            self.early.on_applied(completions.last_publish);
             self.complete(completions, outputs);
         }
         self.retry_stalled_requests(now, directory, outputs);
@@ -314,18 +342,28 @@ impl HostLeader {
         outputs: &mut Vec<Output>,
     ) {
         for enqueued in enqueue.messages {
-            self.finish_admission(&enqueued);
+            let key = PublishKey { session: enqueue.session, seq: enqueued.seq };
             let mut message = Some(enqueued.message);
             let count = enqueued.queues.len();
             for (at, id) in enqueued.queues.into_iter().enumerate() {
                 // The store returns one position for each queue of each message, or 0 if it skipped the
                 // message.
-                let Some(position) = positions.next().filter(|position| position.0 > 0) else { continue };
+                let position = positions.next().filter(|position| position.0 > 0);
                 let (id, lane) = LaneId::split(id);
-                if let Some(receipt) = message.as_ref().filter(|_| lane == LaneId::RECEIPTS) {
+                if let Some((position, receipt)) =
+                    position.zip(message.as_ref()).filter(|_| lane == LaneId::RECEIPTS)
+                {
                     self.admission.receipts_mut().on_stored(id, position, receipt);
                 }
                 let Some(queue) = self.queues.get_mut(&id) else { continue };
+                if lane == LaneId::DEFAULT && queue.commit_early(key) {
+                    // The message may have been returned, and can be read now.
+                    self.worklist.touch(queue);
+                    continue;
+                }
+                message.iter().for_each(|message| queue.finish_admission(lane, message));
+                self.worklist.mark_changed(id);
+                let Some(position) = position else { continue };
                 let copy = if at + 1 == count { message.take() } else { message.clone() };
                 if lane == LaneId::KEYS {
                     if let Some(message) = copy {

@@ -119,7 +119,8 @@ impl HostLeader {
         self.next_expiry_check()
             .into_iter()
             .chain(self.catalogue.next_refresh)
-            .chain(self.phase.reattach_deadline())
+            .chain(self.phase.reattach_deadline().filter(|_| !self.resends.is_loading()))
+            .chain(self.resends.is_unread().then_some(UnixMillis(0)))
             .min()
     }
 

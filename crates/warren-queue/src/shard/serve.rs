@@ -1,7 +1,7 @@
 //! Serves the queues that an input has touched: expires and drops messages, delivers them, and
 //! reads from the store.
 
-use warren_proto::session::{LeaderFrame, SubscribeOutcome};
+use warren_proto::session::{LeaderFrame, SubscribeOutcome, Uncommitted};
 use warren_types::history::{Cause, RemovalReason};
 use warren_types::{QueueId, UnixMillis};
 
@@ -15,6 +15,7 @@ impl HostLeader {
         loop {
             for id in self.worklist.take_touched() {
                 self.set_window(id);
+                self.withhold_resent(id, outputs);
                 self.serve(now, id, outputs);
                 self.update_in_flight_bytes(id);
             }
@@ -45,7 +46,9 @@ impl HostLeader {
             self.batcher.remove(queue, &Cause::new(RemovalReason::Replaced), stale);
         }
         queue.end_retry_delays(now);
+        let early = self.early.allowance(now, self.batcher.may_pin_publishes(self.config.record_limits()));
         let mut batch = DeliveryBatch {
+            early,
             consumers: Vec::new(),
             gets: Vec::new(),
             wait_times: self.metrics.wait_times_mut(),
@@ -71,6 +74,13 @@ impl HostLeader {
         if !self.is_evacuating || queue.consumer_obstacle(now).is_some() {
             queue.deliver(now, &mut self.cache, &mut batch);
         }
+        let (admitted, applied) = (self.batcher.total_published(), self.proposals.applied());
+        if batch.early != early {
+            self.early.add(now, admitted, early, batch.early);
+            if queue.has_unproposed_deliveries() && early.includes_pending {
+                self.batcher.pin_publishes();
+            }
+        }
         // A consumer that has not been reported yet, or is blocked until the claims arrive, may be waiting too.
         let may_have_consumer = self.phase.is_reattaching()
             && (!queue.consumers.has_capacity() || !queue.inventory.withheld().is_empty())
@@ -88,7 +98,7 @@ impl HostLeader {
         queue.detach_arrivals();
         queue.sample(now);
         queue.update_capacity(now);
-        if queue.lanes.waits_for_mark() {
+        if queue.lanes.waits_for_mark() || queue.needs_mark_ahead() {
             self.proposals.request_mark(id);
         }
         if let Some(key @ (session, subscription)) = queue.consumers.newly_active() {
@@ -107,7 +117,8 @@ impl HostLeader {
         while let Some((key, others)) = consumers.split_first() {
             consumers = others;
             let key = *key;
-            let deliveries = queue.consumers.take_outbox(key);
+            let (deliveries, keys) = queue.consumers.take_outbox(key);
+            let uncommitted = (!keys.is_empty()).then_some(Uncommitted { keys, admitted, applied });
             if in_memory {
                 messages += deliveries.len() as u64;
                 bytes += deliveries.iter().map(|delivery| body_size(&delivery.message)).sum::<u64>();
@@ -115,7 +126,8 @@ impl HostLeader {
             let (session, subscription) = key;
             let active_since = queue.consumers.active_since(key);
             let more = others.iter().any(|(other, _)| *other == session);
-            let frame = LeaderFrame::Deliver { subscription, queue: id, deliveries, active_since, more };
+            let frame =
+                LeaderFrame::Deliver { subscription, queue: id, deliveries, active_since, more, uncommitted };
             self.sessions.send(session, frame, outputs);
         }
         for ((session, subscription), limit) in queue.finish_drains(now) {

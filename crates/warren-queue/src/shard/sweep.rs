@@ -54,6 +54,9 @@ impl HostLeader {
     fn sweep_queue(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         queue.prune_expiring();
+        if queue.has_unused_mark() {
+            self.proposals.request_mark(id);
+        }
         let has_obsolete_state = queue.has_obsolete_state();
         let had_old_purges = queue.stored.as_mut().is_some_and(|stored| stored.prune_purges(now));
         if queue.reset_depth() | queue.schedule_age_check(now) | has_obsolete_state | had_old_purges {

@@ -11,22 +11,23 @@ use super::phase::Phase;
 use crate::lane::LaneId;
 use crate::{Input, Output, QueueDirectory};
 
-/// The id under which a shard stores its revision. The catalogue assigns ids from 1.
-const SHARD: QueueId = QueueId(0);
+/// The id of the lanes that belong to no queue. The catalogue assigns ids from 1.
+pub(super) const SHARD: QueueId = QueueId(0);
 
 #[derive(Debug, Default)]
 pub(super) struct UsedSettings {
     /// The highest revision that a leader has used; 0 if no leader has stored its settings.
     revision: u64,
-    /// The inputs that arrived while the catalogue was behind; `None` if it never was.
+    /// The inputs that arrived before the leader could start; `None` if it never had to wait.
     postponed: Option<Vec<Input>>,
+    is_catalogue_current: bool,
 }
 
 impl UsedSettings {
     /// Takes the shard's revision out of a replica's state.
     pub(super) fn open(state: &mut OpeningState) -> Self {
         let mut own = state.queues.extract_if(.., |lane| lane.queue == LaneId::SETTINGS.of(SHARD));
-        Self { revision: own.next().map_or(0, |lane| lane.mark.0), postponed: None }
+        Self { revision: own.next().map_or(0, |lane| lane.mark.0), ..Self::default() }
     }
 
     /// Whether earlier leaders have stored the TTL of every queue that has one.
@@ -49,10 +50,13 @@ impl HostLeader {
     /// Execute no operator's command in the meantime.
     #[must_use]
     pub fn is_ahead_of(&self, directory: &dyn QueueDirectory) -> bool {
-        self.catalogue.revision().is_none() && directory.revision() < self.catalogue.used().revision
+        let used = self.catalogue.used();
+        self.catalogue.revision().is_none()
+            && directory.revision() < used.revision
+            && !used.is_catalogue_current
     }
 
-    /// Handles the first input, or postpones it until the catalogue has caught up.
+    /// Handles the first input, or postpones it until the catalogue has caught up and the resends are read.
     pub(super) fn start(
         &mut self,
         now: UnixMillis,
@@ -60,7 +64,19 @@ impl HostLeader {
         input: Input,
         outputs: &mut Vec<Output>,
     ) {
-        if self.is_ahead_of(directory) && !matches!(input, Input::CatalogueCurrent) {
+        let input = match input {
+            Input::CatalogueCurrent => {
+                self.catalogue.used_mut().is_catalogue_current = true;
+                Input::Tick
+            }
+            Input::Loaded { queue, messages, end } if queue == LaneId::RESENDS.of(SHARD) => {
+                self.on_resends_loaded(&messages, end, outputs);
+                Input::Tick
+            }
+            input => input,
+        };
+        self.resends.start_loading(outputs);
+        if self.is_ahead_of(directory) || self.resends.is_loading() {
             let postponed = self.catalogue.used_mut().postponed.get_or_insert_default();
             return postponed.extend(Some(input).filter(|input| !matches!(input, Input::Tick)));
         }

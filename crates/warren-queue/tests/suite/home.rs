@@ -36,7 +36,7 @@ fn attached() -> HomeSession {
     let mut home = HomeSession::new(HomeConfig::new(SessionId(1), NodeId(1), 1));
     let mut outputs = Vec::new();
     home.connected(1, &mut outputs);
-    home.on_frame(LeaderFrame::Attached { epoch: 1, last_seq: 0 }, &mut outputs);
+    home.on_frame(LeaderFrame::Attached { epoch: 1, last_seq: 0, opened_at: 0 }, &mut outputs);
     home
 }
 
@@ -78,8 +78,12 @@ fn applied_publishes_are_confirmed_on_attach_and_the_rest_are_resent() {
     publish(&mut home, 4, 1);
     outputs(|out| home.connected(2, out));
     // A response to an older attachment is ignored.
-    assert_eq!(outputs(|out| home.on_frame(LeaderFrame::Attached { epoch: 1, last_seq: 3 }, out)), []);
-    let out = outputs(|out| home.on_frame(LeaderFrame::Attached { epoch: 2, last_seq: 2 }, out));
+    assert_eq!(
+        outputs(|out| home.on_frame(LeaderFrame::Attached { epoch: 1, last_seq: 3, opened_at: 0 }, out)),
+        []
+    );
+    let out =
+        outputs(|out| home.on_frame(LeaderFrame::Attached { epoch: 2, last_seq: 2, opened_at: 0 }, out));
     assert_eq!(out[0], HomeOutput::Confirmed(vec![token(1), token(2)]));
     let HomeOutput::Send(HomeFrame::Publish { first_seq: 3, messages }) = &out[1] else { panic!("{out:?}") };
     assert_eq!(messages.len(), 2);
@@ -131,6 +135,7 @@ fn settlements_are_resent_and_claimed_until_recorded() {
         deliveries: vec![delivery(1), delivery(2), delivery(3)],
         active_since: 0,
         more: false,
+        uncommitted: None,
     };
     outputs(|out| home.on_frame(deliver, out));
     home.settle(Q, [Position(1), Position(2)], false);
@@ -208,6 +213,7 @@ fn a_resent_return_does_not_requeue_a_redelivery() {
         deliveries: positions.iter().map(|position| delivery(*position)).collect(),
         active_since: 0,
         more: false,
+        uncommitted: None,
     };
     outputs(|out| home.on_frame(deliver(&[1, 2, 3, 4]), out));
     home.return_deliveries(Q, &[range(1, 4)], warren_types::request::ReturnReason::Failed);
@@ -259,6 +265,7 @@ fn deliveries_for_a_cancelled_consumer_are_requeued_as_undelivered() {
         deliveries: vec![delivery(1)],
         active_since: 0,
         more: false,
+        uncommitted: None,
     };
     let back =
         HomeFrame::Return { seq: 1, queue: Q, ranges: vec![range(1, 1)], failed: false, delivered: false };
@@ -310,7 +317,8 @@ fn a_request_follows_earlier_publishes_and_is_resent() {
     assert_eq!(out[1], HomeOutput::Send(request.clone()));
     home.disconnected();
     outputs(|out| home.connected(2, out));
-    let out = outputs(|out| home.on_frame(LeaderFrame::Attached { epoch: 2, last_seq: 0 }, out));
+    let out =
+        outputs(|out| home.on_frame(LeaderFrame::Attached { epoch: 2, last_seq: 0, opened_at: 0 }, out));
     assert_eq!(out.last(), Some(&HomeOutput::Send(request)));
 }
 
@@ -355,7 +363,8 @@ fn publishes_to_a_lost_nodes_queues_are_rejected_once_and_keep_their_sequence() 
     assert_eq!(outputs(|out| home.abandon(|queue| queue == Q, out)), []);
     assert_eq!((home.unconfirmed_count(), home.unconfirmed_bytes()), (3, 3 * OVERHEAD + 4));
     outputs(|out| home.connected(2, out));
-    let sent = outputs(|out| home.on_frame(LeaderFrame::Attached { epoch: 2, last_seq: 0 }, out));
+    let sent =
+        outputs(|out| home.on_frame(LeaderFrame::Attached { epoch: 2, last_seq: 0, opened_at: 0 }, out));
     let Some(HomeOutput::Send(HomeFrame::Publish { first_seq: 1, messages })) = sent.first() else {
         panic!("{sent:?}");
     };
@@ -376,7 +385,7 @@ fn a_single_active_consumer_claims_to_be_active_after_a_delivery() {
         home.disconnected();
         let sent = outputs(|out| home.connected(epoch, out));
         let Some(HomeOutput::Send(HomeFrame::Attach(attach))) = sent.into_iter().next() else { panic!() };
-        outputs(|out| home.on_frame(LeaderFrame::Attached { epoch, last_seq: 0 }, out));
+        outputs(|out| home.on_frame(LeaderFrame::Attached { epoch, last_seq: 0, opened_at: 0 }, out));
         attach.subscriptions[0].active
     };
     assert_eq!(active(&mut home, 2), None);
@@ -388,6 +397,7 @@ fn a_single_active_consumer_claims_to_be_active_after_a_delivery() {
             deliveries,
             active_since: since,
             more: false,
+            uncommitted: None,
         };
         outputs(|out| home.on_frame(deliver, out));
         assert_eq!(active(&mut home, since), Some(since));

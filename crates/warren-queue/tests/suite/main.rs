@@ -13,6 +13,7 @@ mod delayed_retry;
 mod deletion;
 mod delivery;
 mod diagnostics;
+mod early_delivery;
 mod expiring;
 mod groups;
 mod handover;

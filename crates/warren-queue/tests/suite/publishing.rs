@@ -32,7 +32,7 @@ fn pending_publishes_are_batched_into_one_record() {
     assert_eq!(harness.pending.len(), 1);
     harness.commit(1);
     assert_eq!(harness.pending.len(), 1);
-    assert_eq!(harness.pending[0].ops.len(), 2, "one Enqueue a session: {:?}", harness.pending[0]);
+    assert_eq!(harness.pending[0].ops.len(), 3, "in the order of arrival: {:?}", harness.pending[0]);
     harness.commit(1);
     assert_eq!((harness.confirmed_seqs(1).0, harness.confirmed_seqs(2).0), (3, 1));
 }
@@ -181,7 +181,7 @@ fn a_new_leader_drops_duplicates_of_applied_publishes() {
     harness.hold = false;
     harness.fail_over(1, &[]);
     harness.attach(2, 1, 2);
-    assert!(harness.frames(2).contains(&LeaderFrame::Attached { epoch: 2, last_seq: 1 }));
+    assert!(harness.frames(2).contains(&LeaderFrame::Attached { epoch: 2, last_seq: 1, opened_at: 1 }));
     harness.publish(2, &["a", "b"]);
     assert_eq!(harness.store.live(Q), [Position(1), Position(2)]);
 }

@@ -92,14 +92,23 @@ fn a_node_that_resumes_serving_replaces_its_session() {
     let attach = |session, epoch| {
         let (node, subscriptions, held) = (NodeId(1), Vec::new(), Vec::new());
         let session = SessionId(session);
-        HomeFrame::Attach(Attach { session, epoch, node, incarnation: 0, subscriptions, held })
+        HomeFrame::Attach(Attach {
+            session,
+            epoch,
+            node,
+            incarnation: 0,
+            subscriptions,
+            held,
+            resends: Vec::new(),
+            early: Vec::new(),
+        })
     };
     harness.attach(1, 1, 1);
     harness.publish(1, &["a"]);
     harness.subscribe(1, 10, 1);
     harness.frames(1);
     harness.frame(2, attach(2, 1));
-    assert_eq!(harness.frames(2), [LeaderFrame::Attached { epoch: 1, last_seq: 0 }]);
+    assert_eq!(harness.frames(2), [LeaderFrame::Attached { epoch: 1, last_seq: 0, opened_at: 0 }]);
     assert_eq!(harness.frames(1), [LeaderFrame::NotLeader]);
     assert_eq!(harness.store.opening_state().sessions, []);
     assert_eq!(harness.get(2), Some((Some("a*".to_owned()), 0)));
@@ -117,7 +126,7 @@ fn stale_attach_is_rejected_and_newer_attach_wins() {
     harness.frames(1);
     harness.attach(3, 1, 6);
     assert_eq!(harness.frames(1), [LeaderFrame::NotLeader]);
-    assert_eq!(harness.frames(3), [LeaderFrame::Attached { epoch: 6, last_seq: 0 }]);
+    assert_eq!(harness.frames(3), [LeaderFrame::Attached { epoch: 6, last_seq: 0, opened_at: 0 }]);
 }
 
 #[test]

@@ -66,6 +66,8 @@ pub enum Action {
         number: u64,
         /// The message.
         message: Message,
+        /// Whether a COMMIT has released it.
+        is_transactional: bool,
     },
     /// Send a request to the broker, one at a time. Pass the result to [`Connection::on_response`].
     Request(Request),

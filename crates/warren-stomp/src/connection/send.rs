@@ -73,7 +73,7 @@ impl Connection {
         if let Some(queue) = temp_queue_id.and_then(|id| self.reply_queues.get(&id)) {
             outgoing.message.properties = with_reply_to(&outgoing.message.properties, &to_short_str(queue)?);
         }
-        match outgoing.transaction.take() {
+        match outgoing.transaction.clone() {
             Some(transaction) => self.buffer_publish(&transaction, outgoing),
             None => {
                 self.publish_now(outgoing);
@@ -89,7 +89,8 @@ impl Connection {
         {
             self.unconfirmed_queue_sends.insert(number, (outgoing.message.clone(), declare.clone()));
         }
-        self.actions.push_back(Action::Publish { number, message: outgoing.message });
+        let is_transactional = outgoing.transaction.is_some();
+        self.actions.push_back(Action::Publish { number, message: outgoing.message, is_transactional });
     }
 
     /// Handles the outcome of a publish, and sends the receipts that were waiting for it. For a rejected

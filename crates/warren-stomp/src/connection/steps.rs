@@ -66,7 +66,7 @@ impl Connection {
                 }
             }
             Step::Resend(number, message) => {
-                self.actions.push_back(Action::Publish { number, message: *message })
+                self.actions.push_back(Action::Publish { number, message: *message, is_transactional: false })
             }
             Step::Disconnect if !self.receipts.is_empty() => {
                 self.steps.push_front(step);

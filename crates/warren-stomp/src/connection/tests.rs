@@ -66,7 +66,7 @@ impl World {
                 self.machine.on_opened(refused.map_or(Ok(()), Err), &mut self.out);
                 format!("open {user} {vhost}")
             }
-            Action::Publish { number, message } => {
+            Action::Publish { number, message, .. } => {
                 if self.confirms {
                     self.machine.on_publish_outcome(number, Outcome::Done, &mut self.out);
                 }

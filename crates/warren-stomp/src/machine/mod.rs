@@ -327,7 +327,9 @@ impl Machine {
                 self.login = Some(Login { vhost, is_anonymous: credentials == Credentials::Anonymous });
                 Command::Authenticate(credentials, login_vhost)
             }
-            Action::Publish { number, message } => Command::Publish(Publish::independent(number, message)),
+            Action::Publish { number, message, is_transactional } => {
+                Command::Publish(Publish { is_transactional, ..Publish::independent(number, message) })
+            }
             Action::Request(request) => Command::request(0, request),
             // Consuming may clear an alarm, and the receipts show this client which messages are not stored yet.
             Action::Settle { outcome, deliveries } if self.connection.tracks_all_publishes() => {

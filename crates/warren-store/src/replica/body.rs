@@ -55,6 +55,7 @@ pub(crate) fn decode(group: GroupId, entry: u64, payload: Bytes) -> Result<Vec<E
             | Op::CloseSession { .. }
             | Op::Refuse { .. }
             | Op::Unreserve { .. }
+            | Op::Skip { .. }
             | Op::MarkUsed { .. }
             | Op::History(_)
             | Op::OpenStream { .. }

@@ -96,6 +96,7 @@ impl ShardState {
                 Op::Return { queue, ranges } => self.give_back(*queue, ranges),
                 Op::Reserve { queue, up_to } => self.reserve(*queue, *up_to),
                 Op::Unreserve { queue, after } => self.unreserve(*queue, *after),
+                Op::Skip { queue, up_to } => self.skip(*queue, *up_to),
                 Op::Purge { queue, up_to, keep } => self.purge(*queue, *up_to, keep),
                 Op::DropQueue { queue } => self.drop_queue(*queue),
                 Op::CloseSession { session } => self.close_session(*session),

@@ -33,6 +33,7 @@ impl OpenRuns {
             | Op::CloseSession { .. }
             | Op::Refuse { .. }
             | Op::Unreserve { .. }
+            | Op::Skip { .. }
             | Op::MarkUsed { .. }
             | Op::History(_)
             | Op::OpenStream { .. }

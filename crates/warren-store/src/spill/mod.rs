@@ -100,6 +100,7 @@ impl Spill {
             Op::Enqueue(_)
             | Op::Reserve { .. }
             | Op::Unreserve { .. }
+            | Op::Skip { .. }
             | Op::CloseSession { .. }
             | Op::Refuse { .. }
             | Op::MarkUsed { .. }

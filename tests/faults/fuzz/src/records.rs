@@ -8,7 +8,7 @@ use warren_proto::history::{HistoryIndex, KeyedCopy, Page, ReplayReceipt};
 use warren_proto::session::{Counts, HomeFrame, LeaderFrame};
 use warren_proto::shard::{
     Import, ImportedFrame, ImportedMessage, ImportedPlace, ImportedReference, ImportedResume, ImportedStream,
-    Op, Record, StreamPoint,
+    Op, Record, Resends, StreamPoint,
 };
 use warren_store::shard::ShardState;
 use warren_types::history::{Cause, RemovalReason};
@@ -147,8 +147,11 @@ pub fn import_seeds() -> Vec<Vec<u8>> {
     vec![[&length[..], &record, &log_seeds().concat()].concat()]
 }
 
-/// Decodes a shard record.
+/// Decodes a shard record, and an entry of the lane of resent publishes.
 pub fn record(bytes: &[u8], _: &mut Rng) {
+    if let Ok(resends) = Resends::decode(bytes) {
+        assert_eq!(Resends::decode(&resends.encode()), Ok(resends));
+    }
     let Ok(record) = Record::decode(Bytes::copy_from_slice(bytes)) else { return };
     let written = record.encode();
     let again = Record::decode(written.clone()).expect("an encoded value must decode");

@@ -76,7 +76,7 @@ fn handle_action(connection: &mut Connection, action: Action, out: &mut BytesMut
     let subscription = SubscriptionId(1);
     match action {
         Action::Open { .. } => connection.on_opened(Ok(()), out),
-        Action::Publish { number, message } => {
+        Action::Publish { number, message, .. } => {
             connection.on_publish_outcome(number, Outcome::Done, out);
             let source = DeliveryRef {
                 host: QueueHost::Shard(ShardId(1)),

@@ -179,7 +179,7 @@ impl Client {
     pub(in crate::client) fn on_queue_gone(
         &mut self,
         token: PublishToken,
-        SessionPublish { mut message, is_mandatory, .. }: SessionPublish,
+        SessionPublish { mut message, is_mandatory, awaits_commit, .. }: SessionPublish,
         events: &mut Vec<Event>,
     ) {
         if self.confirms.on_queues_gone(token, &mut message) {
@@ -190,7 +190,14 @@ impl Client {
             publisher.channels.resolve(&[token], false);
         }
         let PublishToken { channel, opening, number, .. } = token;
-        self.orphaned.push(Publish { channel, opening, number, mandatory: is_mandatory, message });
+        self.orphaned.push(Publish {
+            channel,
+            opening,
+            number,
+            mandatory: is_mandatory,
+            is_transactional: awaits_commit,
+            message,
+        });
     }
 
     /// Handles confirms or rejections from one host, and reports the publishes for which all hosts have now

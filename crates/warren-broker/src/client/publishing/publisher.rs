@@ -522,7 +522,7 @@ pub(super) fn distribute(
     hosts: &mut Vec<HostBatch>,
 ) {
     for (host, mut message) in route.publishes_with_id(publish.message, has_trusted_id) {
-        message.is_mandatory = publish.mandatory;
+        (message.is_mandatory, message.awaits_commit) = (publish.mandatory, publish.is_transactional);
         match hosts.iter_mut().find(|(known, _)| *known == host) {
             Some((_, batch)) => batch.push((token, message)),
             None => hosts.push((host, vec![(token, message)])),

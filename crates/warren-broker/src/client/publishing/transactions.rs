@@ -190,7 +190,8 @@ impl Client {
             let Some(publisher) = &mut self.publisher else { return CommitStatus::Done(Ok(())) };
             publisher.refresh(&self.caller);
             let original = message.properties.clone();
-            let mut publish = Publish { channel, opening, number: 0, mandatory, message };
+            let mut publish =
+                Publish { channel, opening, number: 0, mandatory, is_transactional: true, message };
             let route = match routed {
                 Some((message, route)) => {
                     publish.message = message;
@@ -282,7 +283,14 @@ impl Client {
         commit.publishes.iter().enumerate().filter(|(place, _)| !is_routed(*place)).any(|(_, kept)| {
             let TxPublish { mandatory, message } = kept;
             let message = message.clone();
-            let mut publish = Publish { channel, opening, number: 0, mandatory: *mandatory, message };
+            let mut publish = Publish {
+                channel,
+                opening,
+                number: 0,
+                mandatory: *mandatory,
+                is_transactional: true,
+                message,
+            };
             let route = publisher.route_one(&self.caller, &mut publish);
             test(publisher, &route)
         })

@@ -125,7 +125,7 @@ impl Queue {
                 groups.serving.next_sequence += 1;
             }
             self.advance_clock(now);
-            self.deliver_one(ready, now, batch);
+            self.deliver_one(ready, None, now, batch);
         }
     }
 

@@ -1,7 +1,8 @@
 //! Handles the frames that a home node receives from the leader.
 
 use warren_proto::session::{
-    Delivery, HomeFrame, LeaderFrame, SessionRequest, SessionResponse, StreamOffset, SubscribeOutcome,
+    Delivery, HomeFrame, LeaderFrame, Location, SessionRequest, SessionResponse, StreamOffset,
+    SubscribeOutcome,
 };
 use warren_types::request::ReturnReason;
 use warren_types::{PositionRange, QueueId, RequestId, SubscriptionId};
@@ -13,7 +14,9 @@ impl HomeSession {
     /// Handles a frame from the current stream.
     pub fn on_frame(&mut self, frame: LeaderFrame, outputs: &mut Vec<HomeOutput>) {
         match frame {
-            LeaderFrame::Attached { epoch, last_seq } => self.on_attached(epoch, last_seq, outputs),
+            LeaderFrame::Attached { epoch, last_seq, opened_at } => {
+                self.on_attached(epoch, last_seq, opened_at, outputs)
+            }
             LeaderFrame::Confirmed { up_to_seq, rejected } => {
                 self.confirm(up_to_seq, &rejected, outputs);
                 if let Some(up_to_seq) = rejected.last().copied() {
@@ -32,9 +35,13 @@ impl HomeSession {
                 self.holding.recorded(up_to_seq);
             }
             LeaderFrame::Pace { queue, pause_ms } => outputs.push(HomeOutput::Pace { queue, pause_ms }),
-            LeaderFrame::Deliver { subscription, queue, deliveries, active_since, more: _ } => {
+            LeaderFrame::Deliver { subscription, queue, deliveries, active_since, more: _, uncommitted } => {
+                if let Some(uncommitted) = uncommitted {
+                    self.holding.mark_early(queue, &deliveries, uncommitted);
+                }
                 self.on_deliver(subscription, queue, deliveries, active_since, outputs);
             }
+            LeaderFrame::Located { queue, deliveries } => self.on_located(queue, &deliveries, outputs),
             LeaderFrame::Subscribed { subscription, outcome, next_offset, order, active_since } => {
                 if let Some(Consumer { subscribe, .. }) = self.consumers.get_mut(&subscription) {
                     subscribe.order = Some(order);
@@ -71,11 +78,11 @@ impl HomeSession {
         }
     }
 
-    fn on_attached(&mut self, epoch: u64, last_seq: u64, outputs: &mut Vec<HomeOutput>) {
+    fn on_attached(&mut self, epoch: u64, last_seq: u64, opened_at: u64, outputs: &mut Vec<HomeOutput>) {
         if self.link != (Link::Attaching { epoch }) {
             return;
         }
-        self.link = Link::Up;
+        (self.link, self.opened_at) = (Link::Up, opened_at);
         self.confirm(last_seq, &[], outputs);
         self.flush(outputs);
         for (request, pending) in &self.requests {
@@ -140,6 +147,16 @@ impl HomeSession {
         }
         self.holding.hold(queue, deliveries.iter().map(|delivery| delivery.position), Some(subscription));
         outputs.push(HomeOutput::Deliver { subscription, queue, deliveries });
+    }
+
+    fn on_located(&mut self, queue: QueueId, deliveries: &[Location], outputs: &mut Vec<HomeOutput>) {
+        self.flush(outputs);
+        let first_new = self.holding.unsettled().len();
+        deliveries.iter().for_each(|location| self.holding.locate(queue, *location));
+        self.holding.unsettled().iter().skip(first_new).for_each(|frame| self.send(frame.clone(), outputs));
+        if deliveries.iter().any(|location| location.moved_to.is_some()) {
+            self.send(HomeFrame::Relocated { queue }, outputs);
+        }
     }
 
     fn on_subscribed(

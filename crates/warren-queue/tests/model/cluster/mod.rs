@@ -240,6 +240,7 @@ impl<'a> Cluster<'a> {
         let settings = QueueSettings {
             conversions: self.conversions,
             parks: !self.case.setup.contains(&Setup::Transient),
+            supports_early_delivery: true,
             ..effective(&self.arguments, &self.policy)
         };
         self.directory.settings.insert(Q, Arc::new(settings));

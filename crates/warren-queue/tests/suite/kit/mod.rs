@@ -487,6 +487,8 @@ impl Harness {
             incarnation: session / 100,
             subscriptions,
             held,
+            resends: Vec::new(),
+            early: Vec::new(),
         };
         self.frame(key, HomeFrame::Attach(attach));
     }

@@ -185,7 +185,7 @@ fn a_new_leader_resends_nacks_until_the_home_node_acknowledges_them() {
     harness.fail_over(9, &[1]);
     harness.attach(2, 1, 2);
     let notified = LeaderFrame::Confirmed { up_to_seq: 4, rejected: vec![3, 4] };
-    assert_eq!(harness.frames(2), [notified, LeaderFrame::Attached { epoch: 2, last_seq: 4 }]);
+    assert_eq!(harness.frames(2), [notified, LeaderFrame::Attached { epoch: 2, last_seq: 4, opened_at: 1 }]);
 
     harness.frame(2, HomeFrame::Learned { up_to_seq: 4 });
     harness.frame(2, HomeFrame::Publish { first_seq: 5, messages: vec![publish("e")] });

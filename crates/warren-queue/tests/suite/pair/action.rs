@@ -74,6 +74,10 @@ pub(super) enum Action {
     Wait {
         ms: u64,
     },
+    /// Connects a home node, and passes all of its frames in both directions.
+    Exchange {
+        home: usize,
+    },
 }
 
 pub(super) fn action() -> impl Strategy<Value = Action> {

@@ -48,7 +48,17 @@ impl World {
             let Some(link) = &mut self.homes[home].link else { return };
             let Some(bytes) = link.down.pop_front() else { return };
             let mut outputs = Vec::new();
-            self.homes[home].session.on_frame(LeaderFrame::decode(bytes).unwrap().0, &mut outputs);
+            let frame = LeaderFrame::decode(bytes).unwrap().0;
+            match &frame {
+                LeaderFrame::Deliver { uncommitted: Some(uncommitted), .. } => {
+                    self.early += uncommitted.keys.len()
+                }
+                LeaderFrame::Located { deliveries, .. } => {
+                    self.moved += deliveries.iter().filter(|delivery| delivery.moved_to.is_some()).count();
+                }
+                _ => {}
+            }
+            self.homes[home].session.on_frame(frame, &mut outputs);
             self.home_outputs(home, outputs);
         }
     }

@@ -14,6 +14,7 @@
 
 mod action;
 mod credit;
+mod early;
 mod faults;
 mod mqtt;
 
@@ -90,6 +91,13 @@ struct World {
     tokens: BTreeMap<u64, String>,
     seen: BTreeSet<String>,
     acked: BTreeSet<String>,
+    /// The message that was delivered under each position.
+    positions: BTreeMap<(QueueId, Position), String>,
+    /// The last message of each publisher that each consumer has received without the flag.
+    newest: BTreeMap<(SubscriptionId, String), String>,
+    /// The number of deliveries that preceded their commit, and of those that a later leader has moved.
+    early: usize,
+    moved: usize,
     /// Messages that may have been redelivered while a client still held them.
     maybe_duplicated: BTreeSet<String>,
     /// If the queues are MQTT sessions, the positions that each consumer has received.
@@ -128,6 +136,10 @@ impl World {
             tokens: BTreeMap::new(),
             seen: BTreeSet::new(),
             acked: BTreeSet::new(),
+            positions: BTreeMap::new(),
+            newest: BTreeMap::new(),
+            early: 0,
+            moved: 0,
             maybe_duplicated: BTreeSet::new(),
             mqtt_received: None,
         }
@@ -180,6 +192,13 @@ impl World {
             Action::KillLeader { commit } => self.kill_leader(commit.into()),
             Action::KillHome { home, notified } => self.kill_home(home, notified),
             Action::Wait { ms } => self.wait(ms),
+            Action::Exchange { home } => {
+                self.connect(home);
+                for _ in 0..2 {
+                    self.up(home, 1000);
+                    self.down(home, 1000);
+                }
+            }
         }
     }
 
@@ -330,6 +349,13 @@ impl World {
     ) -> String {
         let body = text(&delivery.message);
         assert_eq!(self.published.get(&body), Some(&queue));
+        let known = self.positions.entry((queue, delivery.position)).or_insert_with(|| body.clone());
+        assert_eq!(*known, body, "position {} was reused", delivery.position);
+        if let Some(subscription) = subscription.filter(|_| !delivery.redelivered) {
+            let before =
+                self.newest.insert((subscription, body.split_once(':').unwrap().0.to_owned()), body.clone());
+            assert!(before.is_none_or(|before| before < body), "{body} is out of order");
+        }
         if !self.seen.insert(body.clone()) {
             assert!(delivery.redelivered, "{body} was redelivered without the flag");
         }
@@ -365,9 +391,13 @@ impl Home {
     }
 }
 
-/// A directory whose last queue refuses messages over its length limit.
+/// A directory whose first queue delivers early, and whose last one refuses messages over its length limit.
 fn directory_with_a_refusing_queue() -> Directory {
     let mut directory = Directory::with(1..=QUEUES);
+    directory.settings.insert(
+        QueueId(1),
+        QueueSettings { supports_early_delivery: true, ..QueueSettings::default() }.into(),
+    );
     let settings =
         QueueSettings { max_length: Some(2), overflow: Overflow::RejectPublish, ..QueueSettings::default() };
     directory.settings.insert(QueueId(QUEUES), settings.into());
@@ -388,8 +418,7 @@ fn check_store(world: &World) {
     }
 }
 
-fn run(actions: Vec<Action>) {
-    let mut world = World::new();
+fn run(mut world: World, actions: Vec<Action>) -> World {
     for action in actions {
         world.act(action);
         check_store(&world);
@@ -428,6 +457,7 @@ fn run(actions: Vec<Action>) {
     for home in &world.homes {
         assert_eq!(home.session.held_count(), 0);
     }
+    world
 }
 
 proptest! {
@@ -437,6 +467,6 @@ proptest! {
     fn confirmed_messages_are_never_lost_and_duplicates_are_flagged(
         actions in prop::collection::vec(action(), 0..120)
     ) {
-        run(actions);
+        run(World::new(), actions);
     }
 }

@@ -119,7 +119,11 @@ fn keep_additions(record: &mut Record) {
             }
             true
         }
-        Op::Import(_) | Op::OpenStream { .. } | Op::CloseSession { .. } | Op::Reserve { .. } => true,
+        Op::Import(_)
+        | Op::OpenStream { .. }
+        | Op::CloseSession { .. }
+        | Op::Reserve { .. }
+        | Op::Skip { .. } => true,
         Op::Settle { .. }
         | Op::Return { .. }
         | Op::Purge { .. }

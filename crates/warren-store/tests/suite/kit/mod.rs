@@ -270,6 +270,10 @@ impl NaiveShard {
                     let queue = self.queue(*queue);
                     queue.mark = queue.mark.min(after.0);
                 }
+                Op::Skip { queue, up_to } => {
+                    let queue = self.queue(*queue);
+                    queue.next = queue.next.max(up_to.0 + 1);
+                }
                 Op::MarkUsed { queue } => self.queue(*queue).used = true,
                 Op::History(HistoryOp::Archive(Archive { lane, causes, spans, .. })) => {
                     let Some(queue) = self.queues.get_mut(&lane.0) else { continue };
@@ -385,6 +389,7 @@ fn any_op() -> impl Strategy<Value = Op> {
         3 => (1_u64..3).prop_map(|session| Op::CloseSession { session: SessionId(session) }),
         1 => queue().prop_map(|queue| Op::MarkUsed { queue }),
         1 => (queue(), 0_u64..50).prop_map(|(queue, after)| Op::Unreserve { queue, after: Position(after) }),
+        1 => (queue(), 0_u64..50).prop_map(|(queue, up_to)| Op::Skip { queue, up_to: Position(up_to) }),
         2 => (1_u64..3, 0_u64..20, proptest::collection::btree_set(1_u64..30, 0..4)).prop_map(
             |(session, learned, sequences)| Op::Refuse {
                 session: SessionId(session),
