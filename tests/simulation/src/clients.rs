@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::amqp10::{Amqp10Consumer, Amqp10Publisher};
@@ -62,8 +63,17 @@ pub(crate) struct Controls {
     pub(crate) publishers: AtomicU32,
     /// Number of machines that clients connect to.
     pub(crate) nodes: AtomicUsize,
-    /// The machine that all new connections go to, or 0 for random ones.
-    pub(crate) favourite: AtomicUsize,
+    /// The machines that new connections go to. If there are none, they go to all.
+    pub(crate) favourites: Mutex<Vec<Host>>,
+}
+
+impl Controls {
+    /// Chooses the machine for a new connection.
+    pub(crate) fn pick_host(&self, rng: &mut Rng) -> Host {
+        let favourites = self.favourites.lock();
+        let favourite = (!favourites.is_empty()).then(|| favourites.get(rng.index(favourites.len())));
+        favourite.flatten().copied().unwrap_or_else(|| 1 + rng.index(self.nodes.load(Ordering::Relaxed)))
+    }
 }
 
 impl ClientContext {
@@ -87,10 +97,7 @@ impl ClientContext {
     /// Connects to a random node, retrying until it succeeds.
     pub(crate) async fn connect(&self, rng: &mut Rng) -> (Host, Client) {
         loop {
-            let host = match self.controls.favourite.load(Ordering::Relaxed) {
-                0 => 1 + rng.index(self.controls.nodes.load(Ordering::Relaxed)),
-                favourite => favourite,
-            };
+            let host = self.controls.pick_host(rng);
             let opening = async {
                 let stream = self.net.connect(CLIENTS, host, Port::Amqp).await?;
                 Client::open(stream).await

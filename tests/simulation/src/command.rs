@@ -29,6 +29,7 @@ Faults (at most one; --dense if a workload is given):
     --slow-network    every link has a long delay with jitter
     --narrow-link     every link carries 1 Mbit/s and is saturated
     --moving-leaders  leaders follow the clients from node to node, without faults
+    --failovers       leaders fail after early deliveries, and the clients are on other nodes
     --maintenance     graceful restarts, with plain clients instead of workloads
     --partitions      long partitions and pauses, with plain clients instead of workloads
     --careless        an operator removes nodes, reverts and swaps disks, and sets clocks wrong
@@ -51,6 +52,7 @@ BUG: skip-sync, confirm-early, forget-sequence, serve-early, count-untaken, clos
     with --streams: forget-producers, forget-stored-offsets, serve-uncommitted
     with --groups: release-group-early
     with --history: forget-archived
+    with --failovers: reuse-positions, forget-resends, ignore-early-claims
     with --maintenance: keep-reservations
     with --partitions: decide-while-isolated, route-without-lease, ignore-preconditions
     with --standby: torn-cut";
@@ -376,6 +378,9 @@ fn plant(bug: Option<&str>) -> Result<(), String> {
         Some("decide-while-isolated") => InjectedBug::DecideWhileIsolated,
         Some("keep-reservations") => InjectedBug::KeepReservations,
         Some("route-without-lease") => InjectedBug::RouteWithoutLease,
+        Some("reuse-positions") => InjectedBug::ReusePositions,
+        Some("forget-resends") => InjectedBug::ForgetResends,
+        Some("ignore-early-claims") => InjectedBug::IgnoreEarlyClaims,
         Some("torn-cut") => InjectedBug::TornCut,
         Some(other) => return Err(format!("unknown bug: {other}")),
     });

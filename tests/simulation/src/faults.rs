@@ -65,6 +65,9 @@ pub(crate) enum Theme {
     /// Clients favour one node after another, and leaders follow them. No node fails, so no acked message may be
     /// redelivered.
     MovingLeaders,
+    /// Leaders fail between deliveries and their commit, and the clients are on other nodes. No acked message may be
+    /// redelivered.
+    Failovers,
     /// An operator removes nodes, reverts and swaps disks, and sets clocks wrong. No seed draws this theme.
     Careless,
     /// Nodes restart gracefully and leaders move, which the plain clients of another node must not notice. No seed draws
@@ -76,7 +79,7 @@ pub(crate) enum Theme {
 }
 
 impl Theme {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Dense,
         Self::Long,
         Self::MembershipChurn,
@@ -84,6 +87,7 @@ impl Theme {
         Self::SlowNetwork,
         Self::NarrowLink,
         Self::MovingLeaders,
+        Self::Failovers,
         Self::Careless,
         Self::Maintenance,
         Self::Partitions,
@@ -99,6 +103,7 @@ impl Theme {
             Self::SlowNetwork => "--slow-network",
             Self::NarrowLink => "--narrow-link",
             Self::MovingLeaders => "--moving-leaders",
+            Self::Failovers => "--failovers",
             Self::Careless => "--careless",
             Self::Maintenance => "--maintenance",
             Self::Partitions => "--partitions",
@@ -112,6 +117,7 @@ impl Theme {
             7..9 => Self::NarrowLink,
             9..11 => Self::MovingLeaders,
             11..40 => Self::Long,
+            95.. => Self::Failovers,
             _ => Self::Dense,
         }
     }
@@ -151,6 +157,7 @@ impl MembershipChanges {
             | Theme::NarrowLink
             | Theme::Maintenance
             | Theme::Partitions
+            | Theme::Failovers
             | Theme::MovingLeaders => Self::None,
         }
     }

@@ -81,6 +81,10 @@ impl Selection {
         if workloads.is_empty() {
             workloads = match theme {
                 Theme::Careless => BTreeSet::from([Workload::Amqp]),
+                Theme::Failovers => {
+                    let other = rng.of([None, Some(Workload::Amqp10), Some(Workload::Mqtt)]);
+                    other.into_iter().chain([Workload::Amqp]).collect()
+                }
                 _ => random_workloads(theme, &mut rng),
             };
         }
@@ -91,7 +95,8 @@ impl Selection {
             workloads.insert(Workload::Amqp);
         }
         // These draws come last, so that they do not change the rest of a seed's mix.
-        let has_faults = !theme.degrades_network() && theme != Theme::MovingLeaders;
+        let has_faults =
+            !theme.degrades_network() && !matches!(theme, Theme::MovingLeaders | Theme::Failovers);
         if rng.chance_permille(350) && self.workloads.is_empty() && has_faults {
             workloads.insert(Workload::History);
         }

@@ -121,7 +121,7 @@ impl MqttWorkload {
     /// Opens a socket to a random node, retrying until one accepts.
     async fn dial(&self, port: Port, rng: &mut Rng) -> (Host, Box<dyn Wire>) {
         loop {
-            let host = 1 + rng.index(self.context.controls.nodes.load(Ordering::Relaxed));
+            let host = self.context.controls.pick_host(rng);
             if let Ok(Ok(stream)) =
                 timeout(CONNECT_TIMEOUT, self.context.net.connect(CLIENTS, host, port)).await
             {

@@ -3,6 +3,7 @@
 mod alterations;
 mod careless;
 mod degraded_network;
+mod early_deliveries;
 mod failover;
 mod faults;
 mod groups;
@@ -25,6 +26,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use warren_types::queue_arguments::QueueKind;
 
 use self::groups::GroupRun;
 use self::policies::Rollout;
@@ -133,6 +136,7 @@ pub(crate) fn run(
         let plan = world.build_cluster(directory);
         world.run_scenario(&plan);
     }
+    world.check_positions();
     world.collect_counters();
     Ok(Outcome {
         violations: world.history.violations(),
@@ -151,7 +155,12 @@ impl World {
     fn new(mix: Mix, net: Net, trace: Trace, mut rng: Rng) -> std::io::Result<Self> {
         let is_short = mix.is_short();
         let count = if mix.has_shared_queues() { 1 + rng.index(if is_short { 3 } else { 4 }) } else { 0 };
-        let queues: Arc<[QueueSettings]> = QueueSettings::random_queues(&mut rng, count).into();
+        let queues: Arc<[QueueSettings]> = QueueSettings::random_queues(
+            &mut rng,
+            count,
+            (mix.theme == Theme::Failovers).then_some(QueueKind::Classic),
+        )
+        .into();
         queues.iter().for_each(|queue| trace.record(format_args!("{queue:?}")));
         let max_confirm_ms = match mix.theme {
             Theme::OneUnhealthy => MAX_CONFIRM_LATENCY_MS,
@@ -163,6 +172,7 @@ impl World {
             | Theme::Careless
             | Theme::Maintenance
             | Theme::Partitions
+            | Theme::Failovers
             | Theme::MovingLeaders => u64::MAX,
         };
         let history =
@@ -218,6 +228,7 @@ impl World {
         let spare = if self.moves == MembershipChanges::None { 0 } else { 1 + rng.index(2) };
         let (nodes, replication) = match mix.theme {
             Theme::OneUnhealthy => (3, 3),
+            Theme::Failovers => (5, 3),
             // A stream is also read through a node without a replica.
             Theme::Dense | Theme::Long if has_streams => {
                 rng.of([(3, 3), (3, 3), (3, 3), (4, 3), (4, 3), (5, 5)])
@@ -227,6 +238,7 @@ impl World {
         };
         // With few shards, the workloads share their logs and leaders.
         let shards = 1 + rng.range(0, if mix.is_short() || has_streams { 2 } else { 3 }) as u32;
+        let shards = if mix.theme == Theme::Failovers { 1 } else { shards };
         let checkpoints = if has_streams { Plan::frequent_checkpoints(rng) } else { Plan::checkpoints(rng) };
         let plan = Plan { nodes, shards, replication, checkpoints, ports: Plan::ports(mix) };
         self.trace
@@ -262,6 +274,8 @@ impl World {
             self.degrade_network();
         } else if self.mix.theme == Theme::MovingLeaders {
             self.move_clients();
+        } else if self.mix.theme == Theme::Failovers {
+            self.fail_leaders();
         } else if self.mix.theme == Theme::Maintenance {
             self.maintain_nodes();
         } else if self.mix.theme == Theme::Partitions {

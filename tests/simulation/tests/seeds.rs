@@ -119,6 +119,11 @@ fn leaders_follow_traffic_without_undoing_an_ack_and_fail_over_before_an_electio
 }
 
 #[test]
+fn a_failed_leader_causes_no_duplicate_of_an_early_delivery() {
+    pass_until_counted("--failovers", &["EarlyDeliveries", "MovedClaims", "SecondFailovers"]);
+}
+
+#[test]
 fn trace_is_determined_by_the_seed() {
     let options = "--amqp --amqp10 --mqtt --streams --groups";
     let [once, again, other] = [1, 1, 2].map(|seed| run(seed, options).1);
@@ -245,6 +250,9 @@ mod finds {
         an_early_stream_confirm: "confirm-early", "--streams", "lost:";
         a_group_released_before_its_ack_is_committed: "release-group-early", "--groups", "order:";
         forgotten_archived_messages: "forget-archived", "--history", "duplicate:";
+        a_reused_position: "reuse-positions", "--failovers --amqp", "reused position:";
+        an_unflagged_second_delivery: "forget-resends", "--failovers --amqp", "is not flagged";
+        a_duplicate_after_another_node_has_failed: "ignore-early-claims", "--failovers --amqp", "ack undone:";
         a_handover_that_flags_the_backlog: "keep-reservations", "--maintenance", "redelivered=true";
         a_decision_of_an_isolated_node: "decide-while-isolated", "--partitions", "exclusive queue on node";
         a_missed_binding: "route-without-lease", "--partitions", "is empty after a confirmed publish";

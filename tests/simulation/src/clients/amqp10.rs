@@ -7,7 +7,6 @@ mod link;
 mod message;
 mod publisher;
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -25,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
 /// Connects to a random node and begins a session, retrying until it succeeds.
 async fn connect(context: &ClientContext, rng: &mut Rng, incoming_window: u32) -> Connection {
     loop {
-        let host = 1 + rng.index(context.controls.nodes.load(Ordering::Relaxed));
+        let host = context.controls.pick_host(rng);
         let opening = async {
             let stream = context.net.connect(CLIENTS, host, Port::Amqp).await?;
             Connection::open(stream, host, context, rng, incoming_window).await

@@ -1,7 +1,5 @@
 //! Runs in which leaders follow their traffic.
 
-use std::sync::atomic::Ordering;
-
 use super::World;
 use crate::faults::Theme;
 use crate::machine::Machine;
@@ -25,7 +23,7 @@ impl World {
         self.history.expect_final_acks();
         for (host, stay_ms) in (1..).zip(STAYS_MS) {
             self.trace.record(format_args!("clients favour node {host}"));
-            self.context.controls.favourite.store(host, Ordering::Relaxed);
+            *self.context.controls.favourites.lock() = vec![host];
             if host == 1 {
                 self.start_clients();
             }

@@ -33,6 +33,7 @@ impl World {
             | Theme::SlowNetwork
             | Theme::Maintenance
             | Theme::Partitions
+            | Theme::Failovers
             | Theme::MovingLeaders => 1 + self.rng.index(4),
         };
         let take_turns = |count: usize| (0..).zip(protocols.iter().cycle().take(count.max(protocols.len())));
