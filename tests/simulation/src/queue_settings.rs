@@ -26,10 +26,10 @@ pub(crate) struct QueueSettings {
 }
 
 impl QueueSettings {
-    /// Draws `count` queues, of any type unless one is given. If any of them dead-letters, the dead-letter queue is appended.
-    pub(crate) fn random_queues(rng: &mut Rng, count: usize, queue_type: Option<QueueKind>) -> Vec<Self> {
+    /// Draws `count` queues. If any of them dead-letters, the dead-letter queue is appended.
+    pub(crate) fn random_queues(rng: &mut Rng, count: usize) -> Vec<Self> {
         let mut queues: Vec<Self> =
-            (0..count).map(|number| Self::random(format!("q{number}"), rng, queue_type)).collect();
+            (0..count).map(|number| Self::random(format!("q{number}"), rng)).collect();
         if queues.iter().any(|queue| queue.kind.dead_letters()) {
             queues.push(Self::without_policies(DEAD_LETTER_QUEUE.to_owned(), Kind::DeadLetters, Vec::new()));
         }
@@ -40,13 +40,10 @@ impl QueueSettings {
         Self { name, kind, arguments, first_policy: None, second_policy: None, alterations: Vec::new() }
     }
 
-    fn random(name: String, rng: &mut Rng, queue_type: Option<QueueKind>) -> Self {
-        let queue_type = match (queue_type, rng.range(0, 7)) {
-            (Some(given), _) => given,
-            (None, 0) => {
-                return Self::without_policies(name, Kind::Stream, vec![("x-queue-type", Text("stream"))]);
-            }
-            (None, 1..4) => QueueKind::Classic,
+    fn random(name: String, rng: &mut Rng) -> Self {
+        let queue_type = match rng.range(0, 7) {
+            0 => return Self::without_policies(name, Kind::Stream, vec![("x-queue-type", Text("stream"))]),
+            1..4 => QueueKind::Classic,
             _ => QueueKind::Quorum,
         };
         let dead_letters = rng.chance_permille(450);
