@@ -89,10 +89,10 @@ pub fn observe_deliveries(add: impl FnOnce(&mut Vec<DeliveryEvent>)) {
     }
 }
 
-/// Ends the record of deliveries, and returns it.
+/// Returns the deliveries that were recorded since the last call.
 #[must_use]
 pub fn take_deliveries() -> Vec<DeliveryEvent> {
-    DELIVERIES.take().unwrap_or_default()
+    DELIVERIES.with_borrow_mut(|events| events.as_mut().map(std::mem::take).unwrap_or_default())
 }
 
 /// A deliberately injected bug that the simulator must detect. Bugs cannot be injected in a release build.

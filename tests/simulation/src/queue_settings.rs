@@ -36,6 +36,11 @@ impl QueueSettings {
         queues
     }
 
+    /// Returns a classic queue without further arguments.
+    pub(crate) fn plain(name: String) -> Self {
+        Self::without_policies(name, Kind::Queue(Traits::default()), vec![("x-queue-type", Text("classic"))])
+    }
+
     fn without_policies(name: String, kind: Kind, arguments: Settings) -> Self {
         Self { name, kind, arguments, first_policy: None, second_policy: None, alterations: Vec::new() }
     }

@@ -27,8 +27,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use warren_types::queue_arguments::QueueKind;
-
 use self::groups::GroupRun;
 use self::policies::Rollout;
 use self::queue_history::HistoryRun;
@@ -83,6 +81,7 @@ struct World {
     queue_history: HistoryRun,
     policies: Vec<Rollout>,
     alterers: Vec<alterations::Alterer>,
+    delivered_bodies: early_deliveries::Bodies,
     upgrade: Upgrade,
     clients: NodeRuntime,
     machines: Vec<Machine>,
@@ -136,7 +135,7 @@ pub(crate) fn run(
         let plan = world.build_cluster(directory);
         world.run_scenario(&plan);
     }
-    world.check_positions();
+    world.check_deliveries();
     world.collect_counters();
     Ok(Outcome {
         violations: world.history.violations(),
@@ -155,12 +154,12 @@ impl World {
     fn new(mix: Mix, net: Net, trace: Trace, mut rng: Rng) -> std::io::Result<Self> {
         let is_short = mix.is_short();
         let count = if mix.has_shared_queues() { 1 + rng.index(if is_short { 3 } else { 4 }) } else { 0 };
-        let queues: Arc<[QueueSettings]> = QueueSettings::random_queues(
-            &mut rng,
-            count,
-            (mix.theme == Theme::Failovers).then_some(QueueKind::Classic),
-        )
-        .into();
+        let mut queues = QueueSettings::random_queues(&mut rng, count);
+        if let Some(first) = queues.first_mut().filter(|_| mix.theme == Theme::Failovers) {
+            // Most arguments rule out early deliveries.
+            *first = QueueSettings::plain(first.name.clone());
+        }
+        let queues: Arc<[QueueSettings]> = queues.into();
         queues.iter().for_each(|queue| trace.record(format_args!("{queue:?}")));
         let max_confirm_ms = match mix.theme {
             Theme::OneUnhealthy => MAX_CONFIRM_LATENCY_MS,
@@ -194,6 +193,7 @@ impl World {
             queue_history: HistoryRun::new(&mix, &context, &clients),
             policies: Vec::new(),
             alterers: Vec::new(),
+            delivered_bodies: BTreeMap::new(),
             upgrade: Upgrade::begin(mix.has_hold),
             context,
             mix,

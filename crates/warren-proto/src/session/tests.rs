@@ -332,8 +332,8 @@ fn a_decoded_body_is_a_slice_of_the_frame() {
 
 #[test]
 fn rejects_unknown_frame_kind() {
-    // An unknown field (15), and an empty frame.
-    for bytes in [&[0x7a, 0x00][..], &[]] {
+    // An unknown field (31), and an empty frame.
+    for bytes in [&[0xfa, 0x01, 0x00][..], &[]] {
         let bytes = Bytes::copy_from_slice(bytes);
         assert!(matches!(HomeFrame::decode(bytes.clone()), Err(DecodeError::Unknown { .. })));
         assert!(matches!(LeaderFrame::decode(bytes), Err(DecodeError::Unknown { .. })));

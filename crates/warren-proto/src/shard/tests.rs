@@ -295,9 +295,9 @@ fn unknown_versions_and_operations_are_refused() {
     let cases: &[(&[u8], DecodeError)] = &[
         (&[], DecodeError::Field { what: "shard record", field: "version" }),
         (&[0x08, 2], DecodeError::Version { what: "shard record", found: 2, known: 1 }),
-        // An empty operation, and one with the unknown field 15.
+        // An empty operation, and one with the unknown field 31.
         (&[0x08, 1, 0x1a, 0], DecodeError::Unknown { what: "shard record" }),
-        (&[0x08, 1, 0x1a, 2, 0x7a, 0], DecodeError::Unknown { what: "shard record" }),
+        (&[0x08, 1, 0x1a, 3, 0xfa, 1, 0], DecodeError::Unknown { what: "shard record" }),
         // A settlement without a reason, and one with the unknown reason 99.
         (&[0x08, 1, 0x1a, 2, 0x12, 0], DecodeError::Field { what: "settle", field: "reason" }),
         (&[0x08, 1, 0x1a, 4, 0x12, 2, 0x10, 99], DecodeError::Unknown { what: "settle" }),

@@ -344,7 +344,7 @@ fn a_crash_does_not_undo_a_rejection() {
 }
 
 #[test]
-fn a_message_with_a_ttl_of_0_expires_if_its_leader_crashes_after_the_commit() {
+fn a_message_with_a_ttl_of_0_is_delivered_or_expires_if_its_leader_crashes_after_the_commit() {
     check(case([], [], [Consume(0, vec![]), Interrupt(RecordCommitted), Publish(0, vec![Expiration(0)])]));
 }
 

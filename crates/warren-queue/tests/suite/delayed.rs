@@ -15,7 +15,7 @@ use warren_types::{Message, Overflow, QueueSettings, SessionPublish, UnixMillis}
 
 /// Builds a delayed publish as a home node sends it, with `x-delay` negated to show that the delay is
 /// applied.
-pub fn delayed_publish(text: &str, delay_ms: u32) -> SessionPublish {
+pub(crate) fn delayed_publish(text: &str, delay_ms: u32) -> SessionPublish {
     let mut entry = b"\x07x-delayl".to_vec();
     entry.extend((-i64::from(delay_ms)).to_be_bytes());
     let mut properties = (1_u16 << 13).to_be_bytes().to_vec();

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use warren_store::simulation::{DeliveryEvent, record_deliveries, take_deliveries};
+use warren_types::{Position, QueueId};
 
 use super::World;
 use crate::faults::Fault;
@@ -13,6 +15,11 @@ use crate::network::Host;
 const ROUNDS: usize = 4;
 /// How long the shard may take to have a leader and three running replicas.
 const RECOVERY_TIMEOUT_MS: u64 = 30_000;
+/// How long a leader without followers may take to deliver a message.
+const ISOLATED_DELIVERY_TIMEOUT_MS: u64 = 300;
+
+/// The body that was delivered under each position.
+pub(super) type Bodies = BTreeMap<(QueueId, Position), Bytes>;
 
 impl World {
     pub(super) fn fail_leaders(&mut self) {
@@ -23,7 +30,7 @@ impl World {
         record_deliveries();
         self.start_clients();
         for _ in 0..ROUNDS {
-            let calm_ms = self.rng.range(1000, 2000);
+            let calm_ms = self.rng.range(200, 1000);
             self.until(calm_ms, |_| false);
             let Some(leader) = self.await_leader(&replicas, None) else { return };
             self.fail_leader(leader, &replicas);
@@ -44,9 +51,10 @@ impl World {
     fn fail_leader(&mut self, leader: Host, replicas: &[Host]) {
         let links =
             Vec::from_iter(replicas.iter().filter(|other| **other != leader).map(|other| (leader, *other)));
-        let cut_ms = self.rng.of([10, 100, 600]);
-        self.await_publish_in_flight();
-        self.record_and_inject(Fault::Cut { links, duration_ms: cut_ms + 1 });
+        let cut_ms = self.rng.of([0, 10, 100, 400]);
+        self.await_early_delivery(2000);
+        self.record_and_inject(Fault::Cut { links, duration_ms: ISOLATED_DELIVERY_TIMEOUT_MS + cut_ms + 1 });
+        self.await_early_delivery(ISOLATED_DELIVERY_TIMEOUT_MS);
         self.until(cut_ms, |_| false);
         if self.rng.chance_permille(200) {
             let duration_ms = self.rng.range(2000, 5000);
@@ -54,6 +62,11 @@ impl World {
         } else {
             self.crash(leader, 1500);
         }
+    }
+
+    fn await_early_delivery(&mut self, timeout_ms: u64) {
+        self.check_deliveries();
+        self.until(timeout_ms, Self::check_deliveries);
     }
 
     fn crash(&mut self, host: Host, restart_after_ms: u64) {
@@ -94,19 +107,25 @@ impl World {
         self.machines.iter().filter(has_replica).map(|machine| machine.host).collect()
     }
 
-    /// Checks that no two messages were delivered under the same position, because an ack could settle either.
-    pub(super) fn check_positions(&mut self) {
-        let mut bodies = BTreeMap::new();
+    /// Checks that no two messages were delivered under the same position, because an ack could settle either. Returns
+    /// true if there was an early delivery since the last call.
+    pub(super) fn check_deliveries(&mut self) -> bool {
+        let mut has_early = false;
         for event in take_deliveries() {
             match event {
                 DeliveryEvent::Moved => self.count("MovedClaims", 1),
-                DeliveryEvent::Early => self.count("EarlyDeliveries", 1),
+                DeliveryEvent::Early => {
+                    self.count("EarlyDeliveries", 1);
+                    has_early = true;
+                }
                 DeliveryEvent::Received { queue, position, body } => {
-                    if bodies.insert((queue, position), body.clone()).is_some_and(|earlier| earlier != body) {
+                    let earlier = self.delivered_bodies.insert((queue, position), body.clone());
+                    if earlier.is_some_and(|earlier| earlier != body) {
                         self.history.violation(format_args!("reused position: {position} of queue {queue}"));
                     }
                 }
             }
         }
+        has_early
     }
 }

@@ -60,8 +60,11 @@ impl Model {
         match *op {
             Op::Publish(_, ref properties) => {
                 let is_accepted = self.publish(properties, has_crashed, choices);
-                // A TTL of 0 is over by the time that another leader finds the message in the log.
-                if change == Some(LeaderChange::CrashWithRecordInFlight { is_committed: true }) {
+                // A TTL of 0 is over by the time that another leader finds the message in the log, unless it was
+                // delivered early.
+                if change == Some(LeaderChange::CrashWithRecordInFlight { is_committed: true })
+                    && !choices.either()
+                {
                     self.messages.last_mut().unwrap().is_new = false;
                 }
                 self.respond(if is_accepted { Response::Accepted } else { Response::Refused });
