@@ -50,7 +50,7 @@ pub struct LeaderConfig {
     /// Minimum number of positions by which the delivered mark runs ahead of the consumers' credit, so that
     /// most deliveries need not wait for a record. A busy queue reserves more. Default 4.
     pub reserve_ahead: u64,
-    /// Maximum delay, in milliseconds, for batching acks that a client is waiting on, as MQTT QoS 2
+    /// Maximum delay, in milliseconds, for batching acks that a client is waiting on, as some MQTT QoS 2
     /// subscribers do. 0 for a host without a log. Default 3.
     pub awaited_ack_delay_ms: u64,
     /// Maximum delay, in milliseconds, for batching acks that no client is waiting on. The home node keeps
@@ -60,6 +60,8 @@ pub struct LeaderConfig {
     /// Maximum delay, in milliseconds, for batching publishes. It applies only while it does not slow
     /// publishers down. 0 for a host without a log. Default 2.
     pub publish_delay_ms: u64,
+    /// Maximum delay, in milliseconds, for batching delayed messages that become due soon after others. Default 25.
+    pub due_interval_ms: u64,
     /// The interval, in milliseconds, between sweeps, which repeat the requests to delete queues. Default 5000.
     pub sweep_interval_ms: u64,
     /// Milliseconds after which a disconnected session is dropped, because its node is not expected
@@ -135,6 +137,7 @@ impl LeaderConfig {
                 QueueHost::Shard(_) => 2,
                 QueueHost::Node(..) => 0,
             },
+            due_interval_ms: 25,
             sweep_interval_ms: 5000,
             session_expiry_ms: 24 * 3600 * 1000,
             term: Term(0),

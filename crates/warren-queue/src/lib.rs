@@ -50,7 +50,7 @@ pub use positions::PositionSet;
 pub use queue::{
     BacklogState, MessageStatus, reencode_key_record, reencode_side_entry, republish, saved_due_time,
 };
-pub use read::{ReadTicket, read_ranges};
+pub use read::{ReadTicket, detach_if_scattered, read_ranges};
 pub use session::home::{HomeOutput, HomeSession};
 pub use shard::{
     ControlError, Controlled, HandoverStage, HostLeader, LeaderStats, PIN_LEASE_MS, ParkedSample,

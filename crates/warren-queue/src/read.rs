@@ -1,4 +1,4 @@
-//! Reads of chosen positions, for message groups and side lanes. Unlike the loads that fill a lane's window, several
+//! Reads of chosen positions, for message groups, side lanes and delayed messages. Unlike the loads that fill a lane's window, several
 //! can be in flight for one lane, so each carries a ticket that says what it is for.
 
 use std::sync::Arc;
@@ -34,6 +34,8 @@ pub(crate) enum Purpose {
     Expiries,
     /// Ready messages whose size is unknown.
     Sizes,
+    /// Delayed messages that are due or soon will be.
+    Due,
 }
 
 /// Identifies an [`Output::Read`]. The shell passes it back unchanged.
@@ -100,18 +102,21 @@ pub fn read_ranges<E>(
         let count = u32::try_from(left.min(range.count())).unwrap_or(max_messages);
         let (loaded, is_end) = load(Position(range.first.0.saturating_sub(1)), count, max_bytes - bytes)?;
         let is_complete = is_end || loaded.last().is_none_or(|last| last.position >= range.last);
-        for mut stored in loaded.into_iter().take_while(|stored| stored.position <= range.last) {
+        for stored in loaded.into_iter().take_while(|stored| stored.position <= range.last) {
             bytes += stored.message.size() as u64;
-            if ranges.len() > 1 {
-                stored.message = detached(stored.message);
-            }
-            messages.push(stored);
+            messages.push(detach_if_scattered(ranges, stored));
         }
         if !is_complete {
             return Ok((messages, false));
         }
     }
     Ok((messages, true))
+}
+
+/// Prepares a result of an [`Output::Read`] of `ranges`, so that it does not keep its record in memory.
+#[must_use]
+pub fn detach_if_scattered(ranges: &[PositionRange], stored: StoredMessage) -> StoredMessage {
+    if ranges.len() > 1 { StoredMessage { message: detached(stored.message), ..stored } } else { stored }
 }
 
 /// Copies a small message out of the log record that it is a slice of. A message that waits for its group would

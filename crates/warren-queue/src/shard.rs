@@ -248,7 +248,7 @@ impl HostLeader {
                 if lane == LaneId::RECEIPTS {
                     self.admission.receipts_mut().on_loaded(queue, &messages, end, outputs);
                 } else if lane.is_bucket() {
-                    self.on_delayed_loaded(now, (queue, lane), messages, end);
+                    self.on_bucket_scanned(queue, lane, &messages, end);
                 } else if let Some(stream) =
                     self.queues.get_mut(&queue).filter(|queue| queue.schedule.is_stream())
                 {
@@ -351,7 +351,7 @@ impl HostLeader {
     /// Returns the memory that the cached messages take, in bytes.
     #[must_use]
     pub fn cached_bytes(&self) -> u64 {
-        self.cache.used()
+        self.cache.used() + self.cache.read_ahead_bytes()
     }
 
     /// Statistics for metrics. The cost is linear in the number of queues that are not idle.
@@ -433,6 +433,7 @@ impl HostLeader {
     fn remove_queue(&mut self, id: QueueId) -> Option<Box<Queue>> {
         let queue = self.queues.remove(&id)?;
         self.worklist.remove(id);
+        self.cache.set_read_ahead(id, 0);
         self.metrics.retain_counters(&queue);
         Some(queue)
     }

@@ -1,8 +1,10 @@
 //! The cache of queued messages in memory. It has one limit for the whole host; messages that do
 //! not fit are read back from the store.
 
+use std::collections::BTreeMap;
+
 use warren_proto::shard::StoredMessage;
-use warren_types::{Position, UnixMillis};
+use warren_types::{Position, QueueId, UnixMillis};
 
 use super::{Lane, Queue, Ready, before, body_size, size_of};
 use crate::DeathReason;
@@ -19,17 +21,44 @@ const LOAD_MESSAGES: u32 = 2048;
 const LOAD_MESSAGES_IDLE: u32 = 32;
 const LOAD_BYTES: u64 = 4 << 20;
 const LOAD_BYTES_MIN: u64 = 64 << 10;
+/// The memory for reading delayed messages ahead grows by this much for each of them, up to a multiple of the cache's
+/// limit. That keeps the number of passes over a bucket independent of its length.
+const READ_AHEAD_BYTES_PER_MESSAGE: u64 = 32;
+const READ_AHEAD_MAX_LIMITS: u64 = 8;
 
 /// The total size of the loaded messages of a host's queues, and its limit.
 #[derive(Debug)]
 pub(crate) struct Cache {
     used: u64,
     limit: u64,
+    /// The size of each queue's delayed messages in memory, and their sum. They do not count towards `limit`, because a
+    /// backlog of ready messages would leave them no space.
+    read_ahead: BTreeMap<QueueId, u64>,
+    read_ahead_bytes: u64,
 }
 
 impl Cache {
     pub(crate) fn new(limit: u64) -> Self {
-        Self { used: 0, limit }
+        Self { used: 0, limit, read_ahead: BTreeMap::new(), read_ahead_bytes: 0 }
+    }
+
+    pub(crate) fn read_ahead_bytes(&self) -> u64 {
+        self.read_ahead_bytes
+    }
+
+    /// Returns the memory in which a queue may keep some of its `messages` delayed messages.
+    pub(crate) fn read_ahead_budget(&self, queue: QueueId, messages: u64) -> u64 {
+        let most = self.limit.saturating_mul(READ_AHEAD_MAX_LIMITS);
+        let total = messages.saturating_mul(READ_AHEAD_BYTES_PER_MESSAGE).clamp(self.limit, most);
+        let own = self.read_ahead.get(&queue).copied();
+        let queues = self.read_ahead.len() as u64 + u64::from(own.is_none());
+        (total / queues).min(total.saturating_sub(self.read_ahead_bytes - own.unwrap_or_default()))
+    }
+
+    pub(crate) fn set_read_ahead(&mut self, queue: QueueId, bytes: u64) {
+        let before =
+            if bytes == 0 { self.read_ahead.remove(&queue) } else { self.read_ahead.insert(queue, bytes) };
+        self.read_ahead_bytes = self.read_ahead_bytes - before.unwrap_or_default() + bytes;
     }
 
     pub(crate) fn used(&self) -> u64 {

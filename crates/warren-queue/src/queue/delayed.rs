@@ -8,17 +8,20 @@
 //! is always in exactly one of them. It is then an ordinary message: it joins the tail of the
 //! queue, and its TTL starts.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod timetable;
+
+use std::collections::BTreeMap;
 
 use warren_message::Properties;
 use warren_message::scheduling::delivery_time;
 use warren_proto::shard::{Op, QueueState, StoredMessage};
 use warren_types::{Message, Position, PositionRange, QueueId, UnixMillis};
 
-use super::{before, body_size};
+use self::timetable::Timetable;
+use super::{MESSAGE_OVERHEAD_BYTES, before, body_size};
 use crate::PositionSet;
 use crate::lane::{self, LaneId};
-use crate::read::detached;
+use crate::read::Read;
 use crate::wall_offset::WallOffset;
 
 /// The base-2 logarithm of a bucket's width in milliseconds, which is about nine minutes. Bucket numbers have
@@ -32,10 +35,10 @@ const READ_AHEAD_MS: u64 = 15_000;
 /// How long after its end time an empty bucket is dropped, in milliseconds.
 const EMPTY_BUCKET_TTL_MS: u64 = 60_000;
 /// Maximum number of due messages per queue that are being moved from their buckets into the queue.
-const MAX_MOVES_IN_FLIGHT: usize = 1024;
-/// Maximum number of due messages per read.
-const MAX_MESSAGES_PER_READ: usize = 512;
-const READ_BYTES: u64 = 4 << 20;
+const MAX_MOVES_IN_FLIGHT: u64 = 1024;
+const SCAN_BYTES: u64 = 4 << 20;
+/// The estimated size of a message's exchange, routing key and properties.
+const ENVELOPE_BYTES: u64 = 128;
 /// Maximum number of messages read at once to find their due times.
 const MAX_MESSAGES_PER_SCAN: u32 = 4096;
 /// The longest time that a message stays in one bucket. One that is due later moves to another bucket then.
@@ -89,9 +92,9 @@ struct Bucket {
     scanned_to: Position,
 }
 
-/// A read from a bucket.
+/// A read that finds the due times in a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DelayedRead {
+pub(crate) struct Scan {
     pub(crate) after: Position,
     pub(crate) max_messages: u32,
     pub(crate) max_bytes: u64,
@@ -124,10 +127,9 @@ impl OffsetHistory {
 pub(crate) struct Delayed {
     pub(crate) offsets: OffsetHistory,
     buckets: BTreeMap<LaneId, Bucket>,
-    /// The known due times, in order.
-    due: BTreeSet<(UnixMillis, Position)>,
-    /// Due messages that were read before others with an earlier due time, and wait for those.
-    read_early: BTreeMap<(UnixMillis, Position), Message>,
+    due: Timetable,
+    /// Messages that become due before this time wait for it, so that they share a record.
+    next_release: UnixMillis,
     live: u64,
     /// The messages that have been taken out of their buckets, and whose settlement is not applied yet.
     moving: PositionSet,
@@ -176,7 +178,7 @@ impl Delayed {
     /// Takes a message out of its bucket before it is due. The caller records its settlement or move. Returns false if
     /// the message has left already.
     pub(crate) fn take(&mut self, position: Position, wake_at: UnixMillis, bytes: u64) -> bool {
-        self.due.remove(&(wake_at, position));
+        self.due.remove((wake_at, position));
         if !self.buckets.get_mut(&LaneId::at(position)).is_some_and(|bucket| bucket.gone.insert(position)) {
             return false;
         }
@@ -225,7 +227,9 @@ impl Delayed {
             ops.push(Op::Purge { queue: id.of(queue), up_to: lane::stored(applied.last), keep });
         }
         self.live = self.buckets.values().map(|bucket| bucket.live).sum();
-        self.due = self.due.iter().copied().filter(|(_, position)| self.has(*position)).collect();
+        let mut due = std::mem::take(&mut self.due);
+        due.retain(|position| self.has(position));
+        self.due = due;
         (std::mem::take(&mut self.waiting).messages, ops)
     }
 
@@ -303,57 +307,69 @@ impl Delayed {
         }
     }
 
-    /// Starts the next read, if one is needed. Reading the due times of an upcoming bucket takes precedence
-    /// over reading messages that are due.
-    pub(crate) fn start_next_read(&mut self, now: UnixMillis) -> Option<DelayedRead> {
-        if self.next_scan.is_none_or(|at| at <= now)
-            && let Some(read) = self.start_next_scan(now)
-        {
-            return Some(read);
-        }
-        if self
-            .due
-            .first()
-            .and_then(|(_, at)| self.buckets.get(&LaneId::at(*at)))
-            .is_some_and(|bucket| bucket.loading)
-        {
-            return None;
-        }
-        let capacity = MAX_MOVES_IN_FLIGHT
-            .saturating_sub(usize::try_from(self.moving.count()).unwrap_or(usize::MAX))
-            .min(MAX_MESSAGES_PER_READ);
-        self.read_early.retain(|key, _| self.due.contains(key));
-        let is_full = self.read_early.values().map(super::size_of).sum::<u64>() >= READ_BYTES;
-        let next = self.due.iter().take_while(|(at, _)| *at <= now).take(if is_full {
-            capacity.min(1)
-        } else {
-            capacity
-        });
-        // The first message is always read, because only a read releases the messages behind it.
-        let unread = next.filter(|key| !self.read_early.contains_key(key) || self.due.first() == Some(key));
-        let mut due: Vec<Position> = unread.map(|(_, at)| *at).collect();
-        let lane = LaneId::at(*due.first()?);
-        let is_earlier_scan = |(other, bucket): (&LaneId, &Bucket)| {
-            matches!(bucket.times, DueTimes::Reading(_)) && start_ms(*other, now) < start_ms(lane, now)
-        };
-        if self.next_scan.is_none() && self.buckets.iter().any(is_earlier_scan) {
-            return None;
-        }
-        due.retain(|position| LaneId::at(*position) == lane);
-        due.sort_unstable();
-        let bucket = self.buckets.get_mut(&lane).filter(|bucket| !bucket.loading)?;
-        bucket.loading = true;
-        // Read only due messages that are close together, because the messages between them are read and
-        // discarded.
-        let first = *due.first()?;
-        let span = |count: usize, last: &Position| (last.0 - first.0 + 1, count as u64);
-        let spans = due.iter().enumerate().map(|(index, last)| span(index + 1, last));
-        let (span, _) = spans.take_while(|(span, count)| *span <= 2 * count + 8).last()?;
-        let max_messages = u32::try_from(span).unwrap_or(u32::MAX);
-        Some(DelayedRead { after: before(first), max_messages, max_bytes: READ_BYTES })
+    /// Returns the number of messages whose due times are in memory.
+    pub(crate) fn timetable_len(&self) -> u64 {
+        self.due.len()
     }
 
-    fn start_next_scan(&mut self, now: UnixMillis) -> Option<DelayedRead> {
+    /// Returns the memory that the messages take which were read ahead.
+    pub(crate) fn loaded_bytes(&self) -> u64 {
+        self.due.loaded_bytes()
+    }
+
+    /// Takes the next message out of its bucket, if it is due and in memory. Once no more are due, the next ones wait
+    /// for a multiple of `interval_ms`, which all queues share.
+    pub(crate) fn take_due(&mut self, now: UnixMillis, interval_ms: u64) -> Option<(Position, Message)> {
+        loop {
+            let key @ (at, position) = self.due.first().filter(|(at, _)| *at <= now)?;
+            if !self.may_release(position, now) || !self.due.is_loaded(key) {
+                return None;
+            }
+            let message = self.due.remove(key)?;
+            if interval_ms > 0 && self.due.first().is_none_or(|(next, _)| next > now) {
+                self.next_release = UnixMillis((now.0 - now.0 % interval_ms).saturating_add(interval_ms));
+            }
+            if self.take(position, at, body_size(&message)) {
+                return Some((position, message));
+            }
+        }
+    }
+
+    fn may_release(&self, position: Position, now: UnixMillis) -> bool {
+        // Such a bucket may have a message that is due earlier.
+        let is_being_scanned = |(lane, bucket): (&LaneId, &Bucket)| {
+            matches!(bucket.times, DueTimes::Reading(_))
+                && start_ms(*lane, now) <= start_ms(LaneId::at(position), now)
+        };
+        now >= self.next_release
+            && self.moving.count() < MAX_MOVES_IN_FLIGHT
+            && !(self.is_scanning(now) && self.buckets.iter().any(is_being_scanned))
+    }
+
+    fn is_scanning(&self, now: UnixMillis) -> bool {
+        self.next_scan.is_none_or(|at| at <= now)
+    }
+
+    /// Starts the next read of messages that are due or soon will be, if one is needed. `budget` is the memory for those
+    /// that are not due yet.
+    pub(crate) fn start_next_read(&mut self, now: UnixMillis, budget: u64) -> Option<Read> {
+        self.due.shrink_to(budget, now);
+        let is_due = self.due.first().is_some_and(|(at, first)| at <= now && self.may_release(first, now));
+        let body_bytes = self.waiting.bytes / self.waiting.messages.max(1);
+        let mean_bytes = body_bytes.saturating_add(ENVELOPE_BYTES + MESSAGE_OVERHEAD_BYTES);
+        self.due.start_read(now, is_due, (budget, mean_bytes))
+    }
+
+    /// Accepts the result of [`Self::start_next_read`].
+    pub(crate) fn on_read(&mut self, messages: Vec<StoredMessage>, is_complete: bool, now: UnixMillis) {
+        self.due.on_read(messages, is_complete, now);
+    }
+
+    /// Starts the next read for the due times of an upcoming bucket, if one is needed.
+    pub(crate) fn start_next_scan(&mut self, now: UnixMillis) -> Option<Scan> {
+        if !self.is_scanning(now) {
+            return None;
+        }
         let (mut next, mut reading) = (UnixMillis(u64::MAX), false);
         for (lane, bucket) in &mut self.buckets {
             let reads_at = UnixMillis(start_ms(*lane, now).saturating_sub(READ_AHEAD_MS));
@@ -370,54 +386,26 @@ impl Delayed {
             if !bucket.loading {
                 (bucket.loading, bucket.times) = (true, DueTimes::Reading(after));
                 bucket.scanned_to = bucket.next;
-                return Some(DelayedRead {
-                    after,
-                    max_messages: MAX_MESSAGES_PER_SCAN,
-                    max_bytes: READ_BYTES,
-                });
+                return Some(Scan { after, max_messages: MAX_MESSAGES_PER_SCAN, max_bytes: SCAN_BYTES });
             }
         }
         self.next_scan = (!reading).then_some(next);
         None
     }
 
-    /// Accepts the result of a read, and returns the messages that are due, in order.
-    pub(crate) fn loaded(
-        &mut self,
-        lane: LaneId,
-        messages: Vec<StoredMessage>,
-        end: bool,
-        now: UnixMillis,
-    ) -> Vec<(Position, Message)> {
-        let Some(bucket) = self.buckets.get_mut(&lane) else { return Vec::new() };
+    /// Accepts the result of [`Self::start_next_scan`].
+    pub(crate) fn on_scanned(&mut self, lane: LaneId, messages: &[StoredMessage], end: bool) {
+        let Some(bucket) = self.buckets.get_mut(&lane) else { return };
         bucket.loading = false;
-        if let DueTimes::Reading(up_to) = bucket.times {
-            let seen = messages.last().map_or(up_to, |last| lane.position(last.position));
-            // Messages that were applied after the read have higher positions, and are read next.
-            let all = seen.next() >= bucket.next || (end && bucket.scanned_to == bucket.next);
-            bucket.times = if all { DueTimes::Known } else { DueTimes::Reading(seen) };
-            let times = messages.iter().map(|stored| {
-                (self.offsets.wake_at(stored.time, &stored.message), lane.position(stored.position))
-            });
-            self.due.extend(times.filter(|(_, position)| !bucket.gone.contains(*position)));
-            return Vec::new();
+        let DueTimes::Reading(up_to) = bucket.times else { return };
+        let seen = messages.last().map_or(up_to, |last| lane.position(last.position));
+        // Messages that were applied after the read have higher positions, and are read next.
+        let all = seen.next() >= bucket.next || (end && bucket.scanned_to == bucket.next);
+        bucket.times = if all { DueTimes::Known } else { DueTimes::Reading(seen) };
+        for stored in messages.iter().filter(|stored| !bucket.gone.contains(lane.position(stored.position))) {
+            self.due
+                .insert((self.offsets.wake_at(stored.time, &stored.message), lane.position(stored.position)));
         }
-        let last =
-            self.due.iter().take_while(|(at, _)| *at <= now).take(MAX_MESSAGES_PER_READ).last().copied();
-        let mut due = Vec::new();
-        for stored in messages {
-            let key = (self.offsets.wake_at(stored.time, &stored.message), lane.position(stored.position));
-            if Some(key) <= last && self.due.contains(&key) {
-                let is_next = self.due.first() == Some(&key);
-                self.read_early.insert(key, if is_next { stored.message } else { detached(stored.message) });
-            }
-            while let Some(&(at, position)) = self.due.first()
-                && let Some(message) = self.read_early.remove(&(at, position))
-            {
-                due.extend(self.take(position, at, body_size(&message)).then_some((position, message)));
-            }
-        }
-        due
     }
 
     /// Records that messages of the bucket were settled in the log.
@@ -431,9 +419,9 @@ impl Delayed {
 
     /// Returns the next time at which a message is due or a bucket must be read.
     pub(crate) fn next_wake(&self, now: UnixMillis) -> Option<UnixMillis> {
-        let due = self.due.first().map(|(at, _)| *at).filter(|at| *at > now);
-        let scan = self.next_scan.filter(|at| *at > now && *at < UnixMillis(u64::MAX));
-        due.into_iter().chain(scan).min()
+        let due = self.due.first().map(|(at, _)| at.max(self.next_release));
+        let scan = self.next_scan.filter(|at| *at < UnixMillis(u64::MAX));
+        [due, self.due.early_pass_at(), scan].into_iter().flatten().filter(|at| *at > now).min()
     }
 
     /// Removes empty buckets whose time has passed, and returns their lanes, to be dropped from the log. A

@@ -85,6 +85,11 @@ impl Queue {
                 self.restore_retries(now, cache);
             }
             Purpose::Sizes => self.on_sizes_read(&messages, &ticket.ranges_up_to(last), now),
+            Purpose::Due => {
+                if let Some(delayed) = self.inventory.scheduled_mut() {
+                    delayed.on_read(messages, end, now);
+                }
+            }
             Purpose::Expiries => self.on_expiries_read(&messages, last, now),
             Purpose::MessageKeys => self.message_keys.iter_mut().for_each(|keys| keys.load(&messages, end)),
             Purpose::Index | Purpose::Scan | Purpose::Unplaced | Purpose::Fetch

@@ -19,7 +19,7 @@ impl HostLeader {
         self.admission.set_wall_offset(offset);
     }
 
-    /// Requests reads of the queue's delayed messages that are due or soon will be.
+    /// Enqueues the queue's delayed messages that are due, and requests reads of those that soon will be.
     pub(super) fn load_delayed(&mut self, now: UnixMillis, id: QueueId, outputs: &mut Vec<Output>) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         if (queue.is_loading_keys() && queue.queue_scoped_deduplication().is_some())
@@ -32,42 +32,53 @@ impl HostLeader {
             return;
         }
         let Some(delayed) = queue.inventory.scheduled_mut() else { return };
-        while let Some(read) = delayed.start_next_read(now) {
+        while let Some(scan) = delayed.start_next_scan(now) {
             outputs.push(Output::Load {
-                queue: LaneId::at(read.after).of(id),
-                after: lane::stored(read.after),
-                max_messages: read.max_messages,
-                max_bytes: read.max_bytes,
+                queue: LaneId::at(scan.after).of(id),
+                after: lane::stored(scan.after),
+                max_messages: scan.max_messages,
+                max_bytes: scan.max_bytes,
             });
+        }
+        let interval_ms = self.config.due_interval_ms;
+        let due = Vec::from_iter(std::iter::from_fn(|| delayed.take_due(now, interval_ms)));
+        let budget = self.cache.read_ahead_budget(id, delayed.timetable_len());
+        outputs.extend(delayed.start_next_read(now, budget).map(|read| read.into_output(id, 0)));
+        self.cache.set_read_ahead(id, delayed.loaded_bytes());
+        for (position, message) in due {
+            self.on_due(now, id, position, message);
         }
     }
 
-    /// Accepts messages that were read from a bucket. Those that are due enter the queue even if it
-    /// is full, because they are already confirmed and can no longer be nacked. With
-    /// `reject-publish-dlx`, they are dead-lettered instead.
-    pub(super) fn on_delayed_loaded(
+    /// Accepts messages that were read from a bucket to find their due times.
+    pub(super) fn on_bucket_scanned(
         &mut self,
-        now: UnixMillis,
-        (id, lane): (QueueId, LaneId),
-        messages: Vec<StoredMessage>,
+        id: QueueId,
+        lane: LaneId,
+        messages: &[StoredMessage],
         end: bool,
     ) {
         let Some(queue) = self.queues.get_mut(&id) else { return };
         self.worklist.touch(queue);
-        let Some(delayed) = queue.inventory.scheduled_mut() else { return };
-        for (position, message) in delayed.loaded(lane, messages, end, now) {
-            let Some(queue) = self.queues.get_mut(&id) else { return };
-            let wall_offset = self.admission.wall_offset();
-            match delivery_time(&message).map(|due| wall_offset.to_host(due)).filter(|due| *due > now) {
-                // The message is due later than any bucket reached when it was published.
-                Some(due) => {
-                    let to = queue.inventory.scheduled_or_default().choose_lane(due, now, wall_offset);
-                    queue.admit(to, &message, now);
-                    let from = LaneId::at(position).of(id);
-                    self.batcher.move_message(from, lane::stored(position), to.of(id), message, None);
-                }
-                None => self.enqueue_due(now, id, position, message),
+        if let Some(delayed) = queue.inventory.scheduled_mut() {
+            delayed.on_scanned(lane, messages, end);
+        }
+    }
+
+    /// A due message enters the queue even if it is full, because it is already confirmed and can no longer be nacked.
+    /// With `reject-publish-dlx`, it is dead-lettered instead.
+    fn on_due(&mut self, now: UnixMillis, id: QueueId, position: Position, message: Message) {
+        let Some(queue) = self.queues.get_mut(&id) else { return };
+        let wall_offset = self.admission.wall_offset();
+        match delivery_time(&message).map(|due| wall_offset.to_host(due)).filter(|due| *due > now) {
+            // The message is due later than any bucket reached when it was published.
+            Some(due) => {
+                let to = queue.inventory.scheduled_or_default().choose_lane(due, now, wall_offset);
+                queue.admit(to, &message, now);
+                let from = LaneId::at(position).of(id);
+                self.batcher.move_message(from, lane::stored(position), to.of(id), message, None);
             }
+            None => self.enqueue_due(now, id, position, message),
         }
     }
 

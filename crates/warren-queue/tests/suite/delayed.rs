@@ -252,6 +252,79 @@ fn thousands_of_messages_due_together_are_all_enqueued() {
     assert_eq!((harness.counts(), delayed(&harness)), ((3000, 0), 0));
 }
 
+/// Publishes messages of `bytes(number)` bytes whose delays are a permutation of `1..=count`. Each is named after its delay.
+fn harness_with_jitter(config: LeaderConfig, count: u32, bytes: fn(u32) -> usize) -> Harness {
+    let mut harness = Harness::with(config, Directory::with([1]));
+    harness.attach(1, 1, 1);
+    let delays = (0..count).map(|number| number * 7919 % count + 1);
+    let messages = delays.map(|ms| delayed_publish(&format!("{ms:<0$}", bytes(ms)), ms)).collect();
+    harness.frame(1, HomeFrame::Publish { first_seq: 1, messages });
+    harness
+}
+
+/// Follows the timers until no message is delayed. Returns the peak of the cache's size.
+fn run_timers(harness: &mut Harness, count: u32) -> u64 {
+    let (start, mut peak) = (harness.now.0, 0);
+    while delayed(harness) > 0 {
+        let next = harness.leader.next_timer().unwrap().0;
+        let waiting_ms = (next - start).min(count.into()) - harness.counts().0;
+        assert!(waiting_ms <= harness.config.due_interval_ms.max(1), "late by {waiting_ms} ms");
+        harness.wait(next - harness.now.0);
+        assert_eq!(
+            harness.counts().0,
+            (next - start).min(count.into()),
+            "exactly the due messages are ready"
+        );
+        peak = peak.max(harness.leader.cached_bytes() - harness.leader.stats().cached_bytes);
+    }
+    peak
+}
+
+fn enqueued_delays(harness: &Harness) -> Vec<u32> {
+    let (messages, _) = harness.store.load(Q, warren_types::Position(0), u32::MAX, u64::MAX);
+    let delay = |body: &[u8]| std::str::from_utf8(body).unwrap().trim().parse().unwrap();
+    messages.iter().map(|stored| delay(&stored.message.body)).collect()
+}
+
+#[test]
+fn messages_with_jitter_share_reads_and_records() {
+    let mut harness = harness_with_jitter(LeaderConfig { due_interval_ms: 25, ..config() }, 2000, |_| 0);
+    let records = harness.records.len();
+    run_timers(&mut harness, 2000);
+    assert_eq!(enqueued_delays(&harness), Vec::from_iter(1..=2000));
+    assert!(harness.records.len() - records <= 2000 / 25 + 2, "{} records", harness.records.len() - records);
+    assert!(harness.loads + harness.reads <= 2, "{} and {} reads", harness.loads, harness.reads);
+    assert_eq!(harness.leader.cached_bytes(), harness.leader.stats().cached_bytes);
+}
+
+#[test]
+fn reading_ahead_stays_within_its_memory_though_the_earliest_messages_are_the_largest() {
+    let config = LeaderConfig { cache_bytes: 100_000, due_interval_ms: 25, ..config() };
+    let mut harness = harness_with_jitter(config, 2000, |ms| if ms <= 200 { 5000 } else { 0 });
+    let peak = run_timers(&mut harness, 2000);
+    assert!((50_000..=100_000).contains(&peak), "{peak} bytes");
+    assert_eq!(enqueued_delays(&harness), Vec::from_iter(1..=2000));
+    let read: usize = harness.messages_read.values().sum();
+    assert!(read < 3 * 2000, "{read} messages were read");
+}
+
+#[test]
+fn a_read_that_stops_at_its_size_limit_is_continued() {
+    let mut harness = harness_with_jitter(config(), 200, |_| 60_000);
+    harness.wait(200);
+    assert_eq!(enqueued_delays(&harness), Vec::from_iter(1..=200));
+}
+
+#[test]
+fn deleting_a_queue_frees_the_messages_that_were_read_ahead() {
+    let mut harness = harness_with_jitter(config(), 100, |_| 0);
+    harness.wait(1);
+    assert!(harness.leader.cached_bytes() > 99 * 256);
+    harness.directory.queues.clear();
+    harness.input(warren_queue::Input::QueueDeleted(Q));
+    assert_eq!(harness.leader.cached_bytes(), 0);
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Publish(Vec<u32>),

@@ -42,6 +42,21 @@ impl Replica {
         self.load_wanted(queue, Wanted::QueuedAfter(after), max_messages, max_bytes)
     }
 
+    /// Like [`Self::load`], for the messages in ascending `ranges` of a lane that has no segments. The flag is true if it
+    /// has loaded all.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Self::load`].
+    pub fn load_ranges(
+        &self,
+        lane: QueueId,
+        ranges: &[PositionRange],
+        max_messages: usize,
+        max_bytes: usize,
+    ) -> Result<(Vec<StoredMessage>, bool), StoreError> {
+        self.load_wanted(lane, Wanted::Queued(ranges), max_messages, max_bytes)
+    }
+
     /// Like [`Self::load`], for the archived messages in ascending `ranges`. The flag is true if it has loaded all.
     ///
     /// # Errors

@@ -16,6 +16,8 @@ use crate::simulated::{InjectedBug, is_bug_injected};
 pub(crate) enum Wanted<'a> {
     /// Those after a position that are not archived.
     QueuedAfter(Position),
+    /// Those in ascending ranges that are not archived.
+    Queued(&'a [PositionRange]),
     /// The archived ones in ascending ranges.
     Archived(&'a [PositionRange]),
 }
@@ -107,6 +109,10 @@ impl ShardState {
         match wanted {
             Wanted::QueuedAfter(after) => {
                 plan(queue, queue.queued_in(after.0.saturating_add(1), u64::MAX), max, moved)
+            }
+            Wanted::Queued(ranges) => {
+                let by_run = ranges.iter().flat_map(|range| queue.queued_in(range.first.0, range.last.0));
+                plan(queue, by_run, max, moved)
             }
             Wanted::Archived(ranges) => {
                 let archived = ranges

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_queue::{Input, ReadTicket, read_ranges};
+use warren_queue::{Input, ReadTicket, detach_if_scattered, read_ranges};
 use warren_raft::blocking;
 use warren_store::Replica;
 use warren_types::{Position, PositionRange, QueueId, UnixMillis};
@@ -57,9 +57,10 @@ impl HostTask {
                 Input::Read { lane, ticket, messages, end }
             }),
             Backend::Raft { .. } => self.read_replica(lane, move |replica| {
-                let (messages, end) = read_ranges(&ranges, limits, |after, messages, bytes| {
-                    replica.load(lane, after, messages as usize, usize::try_from(bytes).unwrap_or(usize::MAX))
-                })?;
+                let max_bytes = usize::try_from(limits.1).unwrap_or(usize::MAX);
+                let (messages, end) = replica.load_ranges(lane, &ranges, limits.0 as usize, max_bytes)?;
+                let messages =
+                    messages.into_iter().map(|stored| detach_if_scattered(&ranges, stored)).collect();
                 Ok(Input::Read { lane, ticket, messages, end })
             }),
         }

@@ -129,7 +129,13 @@ pub const YEAR_MS: u64 = 365 * 86_400_000;
 
 pub fn config() -> LeaderConfig {
     let defaults = LeaderConfig::new(QueueHost::Shard(ShardId(1)));
-    LeaderConfig { awaited_ack_delay_ms: 0, deferrable_ack_delay_ms: 0, publish_delay_ms: 0, ..defaults }
+    LeaderConfig {
+        awaited_ack_delay_ms: 0,
+        deferrable_ack_delay_ms: 0,
+        publish_delay_ms: 0,
+        due_interval_ms: 0,
+        ..defaults
+    }
 }
 
 pub fn message(text: &str) -> Message {
@@ -167,6 +173,7 @@ pub struct Harness {
     /// All records that were proposed.
     pub records: Vec<Record>,
     pub loads: usize,
+    pub reads: usize,
     /// The number of messages that were read from each lane.
     pub messages_read: BTreeMap<QueueId, usize>,
     /// Whether the results of `Output::Read` wait in `pending_reads`.
@@ -216,6 +223,7 @@ impl Harness {
             pending: VecDeque::new(),
             records: Vec::new(),
             loads: 0,
+            reads: 0,
             messages_read: BTreeMap::new(),
             hold_reads: false,
             held_loads: None,
@@ -383,6 +391,7 @@ impl Harness {
                     self.handle_outputs(outputs);
                 }
                 Output::Read { lane, ticket, ranges, max_messages, max_bytes } => {
+                    self.reads += 1;
                     let load =
                         |after, messages, bytes| Ok::<_, ()>(self.store.load(lane, after, messages, bytes));
                     let (messages, end) =
