@@ -44,6 +44,11 @@ impl RawStdout {
         &self.file
     }
 
+    /// Whether stdout is a pipe.
+    pub fn is_pipe(&self) -> bool {
+        self.is_pipe
+    }
+
     /// Whether stdout is `/dev/null`.
     pub fn is_null(&self) -> bool {
         self.is_null

@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use clap::{Args, value_parser};
 use warren_cli::{AmqpOptions, Failure};
-use warren_links::client::{Consume, Delivery, Event};
+use warren_links::client::{ClientError, Consume, Delivery, Event};
 use warren_types::{AMQPValue, FieldTable};
 
 use super::output::{Format, Output};
 use super::session::{Session, failure};
+
+/// The size at which a batch of messages is written, even if more have arrived.
+const BATCH_BYTES: usize = 256 << 10;
 
 /// The command line of `warren consume`.
 #[derive(Debug, Args)]
@@ -73,22 +76,29 @@ async fn consume(session: &mut Session, arguments: &Arguments, output: &Arc<Outp
                 )))
             });
         };
-        let (delivery, output) = (delivery?, Arc::clone(output));
-        let tag = delivery.tag;
-        match session.blocking(move || output.write(&delivery)).await? {
-            Ok(()) => written += 1,
-            Err(error) => break stopped(error),
+        let most = arguments.count.map_or(u64::MAX, |count| count - written);
+        let mut batch = vec![delivery?];
+        let ended = fill_batch(session, &mut batch, if output.takes_batches() { most } else { 1 });
+        let output = Arc::clone(output);
+        let (tag, count, result) = session
+            .blocking(move || {
+                let (count, result) = output.write(&batch);
+                Ok((batch.iter().take(count).next_back().map(|last| last.tag), count, result))
+            })
+            .await?
+            .map_err(write_failure)?;
+        written += count as u64;
+        if result.is_err() || arguments.count == Some(written) {
+            last_tag = tag;
+            break result.or_else(stopped);
         }
-        if arguments.count == Some(written) {
-            last_tag = Some(tag);
-            break Ok(());
-        }
-        session.broker.ack(channel, tag, false);
+        tag.into_iter().for_each(|tag| session.broker.ack(channel, tag, true));
+        ended.map_err(|error| consume_failure(&queue, &error))?;
     };
     // The last ack follows the cancel, so that it does not cause another delivery.
     session.broker.cancel(channel, &consumer).await.map_err(failure)?;
     if let Some(tag) = last_tag {
-        session.broker.ack(channel, tag, false);
+        session.broker.ack(channel, tag, true);
     }
     // Unlike closing the channel, a nack does not count towards the queue's delivery limit.
     session.broker.requeue(channel, 0, true);
@@ -114,9 +124,28 @@ async fn next_delivery(session: &mut Session, queue: &str) -> Result<Delivery, F
         match session.broker.next().await.and_then(Event::into_delivery) {
             Ok(Some(delivery)) => return Ok(delivery),
             Ok(None) => {}
-            Err(error) => return Err(Failure::Failed(format!("failed to consume from {queue}: {error}"))),
+            Err(error) => return Err(consume_failure(queue, &error)),
         }
     }
+}
+
+/// Adds the deliveries that have already arrived, up to `max` in total. An error means that the consumer has ended.
+fn fill_batch(session: &mut Session, batch: &mut Vec<Delivery>, max: u64) -> Result<(), ClientError> {
+    let mut bytes: usize = batch.iter().map(|delivery| delivery.message.size()).sum();
+    while (batch.len() as u64) < max
+        && bytes < BATCH_BYTES
+        && let Some(event) = session.broker.take()?
+    {
+        if let Some(delivery) = event.into_delivery()? {
+            bytes += delivery.message.size();
+            batch.push(delivery);
+        }
+    }
+    Ok(())
+}
+
+fn consume_failure(queue: &str, error: &ClientError) -> Failure {
+    Failure::Failed(format!("failed to consume from {queue}: {error}"))
 }
 
 fn write_failure(error: io::Error) -> Failure {

@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use warren_cli::{RawStdout, escaped, escaped_json};
 use warren_links::client::Delivery;
+use warren_types::text::is_unprintable;
 
 /// The interval between checks for a closed pipe while no message arrives.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,24 +37,58 @@ impl Output {
         Ok(Self { format, is_terminal: stdout.file().is_terminal(), stdout })
     }
 
-    /// Writes a message. On a pipe, it also waits for the reader, because a reader that exits discards the pipe's buffer.
-    pub(super) fn write(&self, delivery: &Delivery) -> io::Result<()> {
+    /// Whether several messages may be written together. A pipe's reader would take them all, and may use only some.
+    pub(super) fn takes_batches(&self) -> bool {
+        !self.stdout.is_pipe()
+    }
+
+    /// Writes messages. On a pipe, it also waits for the reader, because a reader that exits discards the pipe's buffer.
+    /// Returns the number of messages that were written completely, and the error that stopped the others.
+    pub(super) fn write(&self, deliveries: &[Delivery]) -> (usize, io::Result<()>) {
         // Writing an empty body would succeed without a reader.
         if self.stdout.is_closed() {
-            return Err(ErrorKind::BrokenPipe.into());
+            return (0, Err(ErrorKind::BrokenPipe.into()));
         }
-        let (mut file, body): (_, &[u8]) = (self.stdout.file(), &delivery.message.body);
+        let (mut buffer, mut ends) = (Vec::new(), Vec::with_capacity(deliveries.len()));
+        for delivery in deliveries {
+            self.encode(delivery, &mut buffer);
+            ends.push(buffer.len());
+        }
+        let mut written = 0;
+        while let Some(rest @ [_, ..]) = buffer.get(written..) {
+            let error = match self.stdout.file().write(rest) {
+                Ok(0) => ErrorKind::WriteZero.into(),
+                Ok(count) => {
+                    written += count;
+                    continue;
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => error,
+            };
+            return (ends.partition_point(|end| *end <= written), Err(error));
+        }
+        let read = self.stdout.wait_until_read();
+        (if read.is_ok() { deliveries.len() } else { 0 }, read)
+    }
+
+    fn encode(&self, delivery: &Delivery, buffer: &mut Vec<u8>) {
+        let body = &delivery.message.body;
         match self.format {
-            Format::Json => file.write_all((escaped_json(&describe(delivery)) + "\n").as_bytes())?,
+            Format::Json => {
+                let value = describe(delivery);
+                // `warren-cli` is not optimized, and most messages have nothing to escape.
+                let text = Some(value.to_string()).filter(|text| !text.chars().any(is_unprintable));
+                buffer.extend_from_slice(text.unwrap_or_else(|| escaped_json(&value)).as_bytes());
+            }
             // A publisher must not be able to send control sequences to the operator's terminal.
             Format::Raw | Format::Lines if self.is_terminal => {
                 let lines: Vec<String> = String::from_utf8_lossy(body).lines().map(escaped).collect();
-                writeln!(file, "{}", lines.join("\n"))?;
+                buffer.extend_from_slice(lines.join("\n").as_bytes());
             }
-            Format::Raw => file.write_all(body)?,
-            Format::Lines => file.write_all(&[body, b"\n"].concat())?,
+            Format::Raw => return buffer.extend_from_slice(body),
+            Format::Lines => buffer.extend_from_slice(body),
         }
-        self.stdout.wait_until_read()
+        buffer.push(b'\n');
     }
 
     /// Completes when stdout is a pipe whose reader has exited.
