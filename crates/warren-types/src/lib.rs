@@ -43,7 +43,7 @@ pub use ids::{
 };
 pub use message::{
     BODY_MAX_BYTES, DeliveryCounts, MIGRATION_PARAMETER, MIGRATION_REDELIVERED_HEADER, Message,
-    MessageFormat, NATIVE_MARKER_PROPERTY, PublishToken, SessionPublish,
+    MessageFormat, NATIVE_MARKER_PROPERTY, PublishToken, STOP_AT_REFUSAL_PROPERTY, SessionPublish,
 };
 pub use names::{NameError, ShortStr};
 pub use queue::{ExclusiveOwner, QueueSpec};

@@ -142,3 +142,7 @@ pub const MIGRATION_PARAMETER: &str = "internal_migration";
 /// The client property with which a migration asks for AMQP 1.0 messages unconverted over AMQP 0-9-1. Its value is the name
 /// of the header that marks them. The name is random, so that publishers cannot set it.
 pub const NATIVE_MARKER_PROPERTY: &str = "warren_native_marker";
+
+/// The client property with which `warren publish` asks the broker to nack every publish after one that is nacked or
+/// unroutable. A broker that can do so has a server property of the same name.
+pub const STOP_AT_REFUSAL_PROPERTY: &str = "warren_stop_at_refusal";

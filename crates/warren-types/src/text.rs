@@ -2,9 +2,9 @@
 //! one, as Windows editors and shells save them. All code that reads such files uses this module.
 
 use std::borrow::Cow;
-use std::io::{self, BufRead, Chain, Cursor, Read as _};
+use std::io::{self, BufRead, BufReader, Chain, Cursor, Read as _};
 
-use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16LE};
 
 /// The size of the longest byte-order mark.
 const BOM_MAX_BYTES: u64 = 3;
@@ -149,6 +149,21 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
+impl<R> Lines<BufReader<R>> {
+    /// Returns whether the end of the next line is in the buffer, so that reading it does not block.
+    pub fn has_buffered_line(&self) -> bool {
+        let (start, rest) = self.input.get_ref();
+        let is_aligned = start.position() >= start.get_ref().len() as u64;
+        match self.utf16.as_ref().map(|decoder| decoder.encoding() == UTF_16LE) {
+            None => rest.buffer().contains(&b'\n'),
+            Some(is_little_endian) => {
+                let newline = if is_little_endian { [b'\n', 0] } else { [0, b'\n'] };
+                is_aligned && rest.buffer().as_chunks().0.contains(&newline)
+            }
+        }
+    }
+}
+
 impl<R: BufRead> Iterator for Lines<R> {
     type Item = io::Result<Vec<u8>>;
 
@@ -177,6 +192,19 @@ mod tests {
             assert_eq!(decode(&saved).as_deref(), Ok(text), "{saved:x?}");
         }
         assert_eq!(decode(b"").as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn only_a_complete_line_counts_as_buffered() {
+        // In UTF-16, the last characters have the bytes of a newline.
+        let text = "a\nb\n\u{10a}\u{a00}\u{100}\u{a01}";
+        let (little, big) =
+            (utf16(text, [0xff, 0xfe], u16::to_le_bytes), utf16(text, [0xfe, 0xff], u16::to_be_bytes));
+        for saved in [text.as_bytes(), &little, &big] {
+            let mut lines = Lines::new(BufReader::new(saved), 100);
+            let buffered = [(); 2].map(|()| lines.next().map(|_| lines.has_buffered_line()));
+            assert_eq!(buffered, [Some(true), Some(false)], "{saved:x?}");
+        }
     }
 
     fn lines(input: &[u8], max_bytes: u64) -> Result<Vec<Vec<u8>>, String> {

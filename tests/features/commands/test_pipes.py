@@ -2,9 +2,12 @@
 
 import json
 import os
+import re
 import subprocess
+from pathlib import Path
 
 import pytest
+from kit import metrics
 from kit.wait import eventually
 
 
@@ -115,6 +118,63 @@ def test_publish_stops_at_the_first_rejected_line(sh):
     assert b"stopped at line 3" in error and b"queue 'piped' in vhost '/' rejected" in error
     assert b"piped" in sh("warren queues delete piped --if-empty", status=1)
     assert sh("warren queues purge piped") == b"2 purged\n"
+
+
+def test_lines_share_syncs_and_keep_their_order(sh, node, tmp_path):
+    before = metrics.total(node, "warren_log_syncs_total")
+    assert sh("seq 3000 | warren publish piped --lines -o json") == b'{"published":3000}\n'
+    assert metrics.total(node, "warren_log_syncs_total") - before < 300
+    consume = f"warren consume piped --lines --prefetch 500 >> {tmp_path}/out"
+    sh(f"{consume} -n 1234; {consume} -n 1766; seq 3000 | cmp - {tmp_path}/out")
+    sh("warren queues delete piped --if-empty; warren queues declare piped")
+
+
+def test_a_line_is_published_while_the_next_is_incomplete(sh, binary, node):
+    command = [binary, "publish", "piped", "--lines", "--data-dir", node.data_path]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0) as publisher:
+        for written, lines in ((b"1\n", b"1\n"), (b"2\n3\n4", b"2\n3\n"), (b"4\n", b"44\n")):
+            publisher.stdin.write(written)
+            assert sh(f"warren consume piped --lines --wait 60 -n {len(lines.split())}") == lines
+    assert publisher.returncode == 0
+
+
+@pytest.mark.parametrize("overflow", ["reject-publish", "reject-publish-dlx"])
+def test_a_line_that_fits_is_not_stored_after_one_that_does_not(sh, overflow):
+    redeclare(sh, f"--argument x-max-length-bytes=10 --argument x-overflow={overflow}")
+    error = sh("warren publish piped --lines", b"1\n2\n3\nmuch too long\n5\n6\n", status=1)
+    assert b"stopped at line 4; all earlier lines are published\n" in error
+    assert sh("warren queues purge piped") == b"3 purged\n"
+
+
+def test_a_batch_stops_at_its_first_unroutable_line(sh, binary, node):
+    sh("warren queues bind piped -e amq.direct -k batch")
+    command = [binary, "publish", "-e", "amq.direct", "-k", "batch", "--lines", "--data-dir", node.data_path]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as publisher:
+        publisher.stdin.write(b"1\n2\n")
+        assert sh("warren consume piped -n 2; warren queues unbind piped -e amq.direct -k batch") == b"12"
+        _, error = publisher.communicate(b"3\n4\n5\n", timeout=100)
+    assert b"stopped at line 3; all earlier lines are published\n" in error and b"to no queue" in error
+
+
+def test_messages_share_writes_to_a_file(sh, binary, node, tmp_path):
+    sh("seq 2000 | warren publish piped --lines")
+    command = [binary, "consume", "piped", "--prefetch", "1000", "--data-dir", node.data_path]
+    path = tmp_path / "out"
+    with path.open("wb") as out, subprocess.Popen(command, stdout=out) as consumer:
+        try:
+            eventually(lambda: path.read_bytes().endswith(b"2000\n"), "all are written")
+            writes = re.search(r"syscw: (\d+)", Path(f"/proc/{consumer.pid}/io").read_text())[1]
+        finally:
+            consumer.terminate()
+    assert int(writes) < 500
+
+
+def test_a_full_file_takes_only_the_messages_that_it_has_completely(sh, tmp_path):
+    sh("seq 1000 1999 | warren publish piped --lines")
+    consume = "warren consume piped --lines --prefetch 1000"
+    assert b"File too large" in sh(f"trap '' XFSZ; ulimit -f 1; {consume} > {tmp_path}/out", status=1)
+    assert (tmp_path / "out").read_bytes().endswith(b"1203\n1204")
+    assert sh("warren consume piped -n 1; warren queues purge piped") == b"1204795 purged\n"
 
 
 def test_bindings_route_until_they_are_deleted(sh):

@@ -5,7 +5,10 @@ use amq_protocol::protocol::{AMQPClass, connection};
 use bytes::{Buf, BytesMut};
 use warren_types::sasl::{Mechanism, amqplain};
 use warren_types::table::ShortString;
-use warren_types::{AMQPValue, AmqpError, ChannelNumber, FieldTable, NATIVE_MARKER_PROPERTY, ReplyCode};
+use warren_types::{
+    AMQPValue, AmqpError, ChannelNumber, FieldTable, NATIVE_MARKER_PROPERTY, ReplyCode,
+    STOP_AT_REFUSAL_PROPERTY,
+};
 
 use super::{Connection, External, Limits, Phase};
 use crate::action::{Action, CloseMode};
@@ -56,6 +59,7 @@ pub fn server_properties(announced: &str, version: &str, cluster_name: &str) -> 
     }
     // A migration need not read this broker with AMQP 1.0 too.
     insert(&mut properties, NATIVE_MARKER_PROPERTY, AMQPValue::Boolean(true));
+    insert(&mut properties, STOP_AT_REFUSAL_PROPERTY, AMQPValue::Boolean(true));
     properties
 }
 

@@ -417,6 +417,11 @@ impl Client {
                     Completion::Route(View::MaybeStale)
                 });
             }
+            Routed::Sequenced => {
+                if let Some(outcome) = self.confirms.sequence.as_mut().map(|sequence| sequence.outcome()) {
+                    self.suspend(outcome.map(|()| Completion::Resume));
+                }
+            }
             Routed::Pause(pause) => self.suspend(async move {
                 tokio::time::sleep(pause).await;
                 Completion::Resume

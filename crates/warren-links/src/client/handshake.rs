@@ -9,7 +9,7 @@ use warren_amqp::client::{PROTOCOL_HEADER, ServerFrame};
 use warren_amqp::methods::{AMQPClass, connection};
 use warren_broker::LinkLimits;
 use warren_types::table::{self, AMQPValue, FieldTable};
-use warren_types::{NATIVE_MARKER_PROPERTY, ShortStr};
+use warren_types::{NATIVE_MARKER_PROPERTY, STOP_AT_REFUSAL_PROPERTY, ShortStr};
 
 use super::transport::{self, Stream};
 use super::{ClientError, Connection, Reading, protocol_error};
@@ -43,6 +43,8 @@ pub struct Login {
     pub timeout: Duration,
     /// Whether a Warren broker should deliver AMQP 1.0 messages unconverted.
     pub keeps_amqp10: bool,
+    /// Whether a Warren broker should nack every publish after one that is nacked or unroutable.
+    pub stops_at_refusal: bool,
 }
 
 impl Login {
@@ -66,6 +68,7 @@ impl Login {
             name: name.to_owned(),
             timeout: Duration::from_millis(uri.connection_timeout_ms),
             keeps_amqp10: false,
+            stops_at_refusal: false,
         }
     }
 
@@ -159,6 +162,10 @@ impl Connection {
             let marker = format!("x-{:x}", RandomState::new().hash_one(0));
             properties.insert(NATIVE_MARKER_PROPERTY.into(), AMQPValue::LongString(marker.as_str().into()));
             self.native_marker = Some(marker);
+        }
+        if login.stops_at_refusal && start.server_properties.contains_key(STOP_AT_REFUSAL_PROPERTY) {
+            properties.insert(STOP_AT_REFUSAL_PROPERTY.into(), AMQPValue::Boolean(true));
+            self.stops_at_refusal = true;
         }
         let start_ok = connection::StartOk {
             client_properties: properties,

@@ -117,6 +117,7 @@ pub struct Connection {
     pub(crate) is_warren: bool,
     /// The header that marks an unconverted AMQP 1.0 message.
     native_marker: Option<String>,
+    stops_at_refusal: bool,
 }
 
 impl std::fmt::Debug for Connection {
@@ -156,6 +157,7 @@ impl Connection {
             version: String::new(),
             is_warren: false,
             native_marker: None,
+            stops_at_refusal: false,
         }
     }
 
@@ -175,6 +177,12 @@ impl Connection {
     #[must_use]
     pub fn has_capability(&self, name: &str) -> bool {
         self.capabilities.iter().any(|known| known == name)
+    }
+
+    /// Whether the broker has agreed to [`Login::stops_at_refusal`].
+    #[must_use]
+    pub fn stops_at_refusal(&self) -> bool {
+        self.stops_at_refusal
     }
 
     /// The name of the broker's cluster, if it announced one.

@@ -2,7 +2,9 @@
 //! client has written it. They are not in `warren-cli`, which must not depend on the AMQP client in `warren-links`.
 
 mod consume;
+mod input;
 mod output;
+mod progress;
 mod publish;
 mod session;
 

@@ -1,17 +1,22 @@
-//! `warren publish`. One message is in flight at a time, so that no line is published after one that failed.
+//! `warren publish`. No line may be published after one that failed. Lines are therefore sent in batches only to a
+//! broker that stops at the first refusal, and one at a time to any other.
 
 use std::ffi::OsString;
-use std::io::{self, BufReader, Read as _, Stdin};
+use std::io;
 
 use clap::{ArgGroup, Args};
 use serde_json::{Map, Value, json};
+use tokio::time::Instant;
 use warren_cli::{AmqpOptions, Failure, parse_field, print_stdout};
-use warren_config::MESSAGE_SIZE_MAX_BYTES;
 use warren_links::client::{ClientError, Event, Outcome};
-use warren_types::text::Lines;
 use warren_types::{Message, MessageFormat, ShortStr};
 
+use super::input::{LineInput, read_all};
+use super::progress::Progress;
 use super::session::{Session, failure};
+
+/// The maximum number of lines in flight.
+const BATCH_MAX: usize = 1000;
 
 /// The command line of `warren publish`.
 #[derive(Debug, Args)]
@@ -85,36 +90,48 @@ impl Arguments {
 pub(super) async fn run(arguments: &Arguments) -> Result<(), Failure> {
     let template = arguments.template()?;
     let mut session = Session::open(&arguments.options, "warren publish").await?;
-    let mut published = 0_u64;
-    let publishing = async {
-        session.broker.select_confirms(session.channel).await.map_err(failure)?;
-        let mut lines =
-            arguments.lines.then(|| Lines::new(BufReader::new(io::stdin()), MESSAGE_SIZE_MAX_BYTES));
-        while arguments.lines || published == 0 {
-            let read = match &arguments.body {
-                Some(body) => Ok((Some(body.as_encoded_bytes().to_vec()), lines)),
-                None => session.blocking(move || Ok((read_body(lines.as_mut())?, lines))).await?,
-            };
-            let body;
-            (body, lines) =
-                read.map_err(|error| Failure::Failed(format!("failed to read stdin: {error}")))?;
-            let Some(body) = body else { break };
-            publish(&mut session, arguments, &Message { body: body.into(), ..template.clone() }).await?;
-            published += 1;
-        }
-        if published == 0 {
-            check_target(&mut session, arguments).await?;
-        }
-        Ok(())
-    };
-    let result: Result<(), Failure> = publishing.await;
+    let mut progress = Progress::default();
+    let result = publish_input(&mut session, arguments, &template, &mut progress).await;
     session.broker.close().await;
     if arguments.options.is_json() {
-        print_stdout(&format!("{}\n", json!({ "published": published })));
-    } else if result.is_err() && published > 0 {
-        eprintln!("stopped at line {}; all earlier lines are published", published + 1);
+        print_stdout(&format!("{}\n", json!({ "published": progress.published() })));
+    }
+    if result.is_err()
+        && progress.published() > 0
+        && (!arguments.options.is_json() || progress.has_later_lines())
+    {
+        eprintln!("{}", progress.describe_stop());
     }
     result
+}
+
+async fn publish_input(
+    session: &mut Session,
+    arguments: &Arguments,
+    template: &Message,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
+    let read_failure = |error: io::Error| Failure::Failed(format!("failed to read stdin: {error}"));
+    session.broker.select_confirms(session.channel).await.map_err(failure)?;
+    if !arguments.lines {
+        let body = match &arguments.body {
+            Some(body) => body.as_encoded_bytes().to_vec(),
+            None => session.blocking(read_all).await?.map_err(read_failure)?,
+        };
+        return publish(session, arguments, template, vec![body], progress).await;
+    }
+    let mut input = LineInput::new();
+    loop {
+        // The first line goes alone, so that a wrong target or a missing permission leaves no doubt about the others.
+        let max = if session.broker.stops_at_refusal() && progress.sent() > 0 { BATCH_MAX } else { 1 };
+        let lines;
+        (lines, input) =
+            session.blocking(move || Ok((input.read_batch(max)?, input))).await?.map_err(read_failure)?;
+        if lines.is_empty() {
+            return if progress.sent() == 0 { check_target(session, arguments).await } else { Ok(()) };
+        }
+        publish(session, arguments, template, lines, progress).await?;
+    }
 }
 
 /// Fails if the target does not exist. Without any input, no publish detects that.
@@ -132,42 +149,46 @@ async fn check_target(session: &mut Session, arguments: &Arguments) -> Result<()
     }
 }
 
-/// Reads all of stdin, or one line. Returns `None` after the last line.
-fn read_body(lines: Option<&mut Lines<BufReader<Stdin>>>) -> io::Result<Option<Vec<u8>>> {
-    if let Some(lines) = lines {
-        return lines.next().transpose();
-    }
-    let mut body = Vec::new();
-    io::stdin().lock().take(MESSAGE_SIZE_MAX_BYTES + 1).read_to_end(&mut body)?;
-    if body.len() as u64 > MESSAGE_SIZE_MAX_BYTES {
-        return Err(io::Error::other(format!(
-            "the message is larger than {} MiB",
-            MESSAGE_SIZE_MAX_BYTES >> 20
-        )));
-    }
-    Ok(Some(body))
-}
-
-async fn publish(session: &mut Session, arguments: &Arguments, message: &Message) -> Result<(), Failure> {
+/// Publishes messages, and waits for all of their confirms.
+async fn publish(
+    session: &mut Session,
+    arguments: &Arguments,
+    template: &Message,
+    bodies: Vec<Vec<u8>>,
+    progress: &mut Progress,
+) -> Result<(), Failure> {
     let Session { broker, channel, vhost } = session;
-    let (exchange, key) = (message.exchange.to_string_lossy(), message.routing_key.to_string_lossy());
+    let (exchange, key) = (template.exchange.to_string_lossy(), template.routing_key.to_string_lossy());
     let target = if exchange.is_empty() {
         format!("queue '{key}' in vhost '{vhost}'")
     } else {
         format!("exchange '{exchange}' in vhost '{vhost}'")
     };
-    let timeout = arguments.options.timeout();
-    let Ok(outcome) = tokio::time::timeout(timeout, broker.publish_confirmed(*channel, message)).await else {
-        let cause = match std::iter::from_fn(|| broker.take().ok().flatten()).last() {
-            Some(Event::Blocked(reason)) => format!(" (publishers are blocked: {reason})"),
-            Some(_) | None => String::new(),
+    for body in bodies {
+        broker.publish(*channel, &Message { body: body.into(), ..template.clone() });
+        progress.on_sent();
+    }
+    let (timeout, mut cause) = (arguments.options.timeout(), String::new());
+    let mut confirmed_at = Instant::now();
+    while !progress.is_confirmed() {
+        let remaining = timeout.saturating_sub(confirmed_at.elapsed());
+        let Ok(event) = tokio::time::timeout(remaining, broker.next()).await else {
+            return Err(Failure::Unfinished(format!(
+                "{target} did not confirm the message within {} s{cause}; it may still be stored",
+                timeout.as_secs()
+            )));
         };
-        return Err(Failure::Unfinished(format!(
-            "{target} did not confirm the message within {} s{cause}; it may still be stored",
-            timeout.as_secs()
-        )));
-    };
-    match outcome.map_err(failure)? {
+        match event.map_err(failure)? {
+            Event::ChannelClosed { error, .. } => return Err(failure(error)),
+            Event::Blocked(reason) => cause = format!(" (publishers are blocked: {reason})"),
+            Event::Unblocked => cause.clear(),
+            event => {
+                progress.on_event(&event);
+                confirmed_at = Instant::now();
+            }
+        }
+    }
+    match progress.outcome() {
         Outcome::Stored => Ok(()),
         Outcome::Refused => Err(Failure::Failed(format!(
             "{target} rejected the message, for example because of a length limit"

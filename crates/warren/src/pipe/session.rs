@@ -3,6 +3,7 @@
 use std::io;
 
 use tokio::net::UnixStream;
+use warren_broker::LinkLimits;
 use warren_cli::{AmqpOptions, Failure};
 use warren_links::client::{ClientError, Connection, Login};
 
@@ -16,13 +17,14 @@ pub(super) struct Session {
 impl Session {
     pub(super) async fn open(options: &AmqpOptions, name: &str) -> Result<Self, Failure> {
         let (uri, admin_socket) = options.resolve()?;
+        let login = Login { stops_at_refusal: true, ..Login::from_uri(&uri, "/", name) };
         let connected = match admin_socket {
             Some(socket) => {
                 let socket = socket.set_nonblocking(true).and_then(|()| UnixStream::from_std(socket));
                 let socket = socket.map_err(|error| Failure::Failed(error.to_string()))?;
-                Connection::open(Box::new(socket), &Login::from_uri(&uri, "/", name)).await
+                Connection::open(Box::new(socket), &login).await
             }
-            None => Connection::connect(&uri, name).await,
+            None => Connection::connect_as(&uri, &login, &LinkLimits::default()).await,
         };
         let mut broker = connected.map_err(failure)?;
         let channel = broker.open_channel().await.map_err(failure)?;

@@ -6,10 +6,14 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use warren_types::{Message, PublishToken};
 
+use super::sequence::Sequence;
+
 /// The publishes of one connection that more than one host must confirm, or that routing has changed.
 #[derive(Debug, Default)]
 pub(crate) struct Confirms {
     tracked: HashMap<PublishToken, Outstanding>,
+    /// `None` unless the client has asked to stop at the first refusal.
+    pub(in crate::client) sequence: Option<Box<Sequence>>,
 }
 
 #[derive(Debug)]

@@ -6,4 +6,5 @@ pub(super) mod publish;
 pub(crate) mod publisher;
 mod reroute;
 pub(crate) mod router;
+pub(crate) mod sequence;
 pub(super) mod transactions;

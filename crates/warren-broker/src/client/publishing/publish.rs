@@ -32,6 +32,8 @@ pub(in crate::client) enum Routed {
     NeedsRefresh,
     /// The caller must wait for the replays of this history, until the deadline at most, and route again.
     Held(QueueId, Instant),
+    /// The caller must wait for the outcome of the last publish that was sent, and route again.
+    Sequenced,
 }
 
 impl Client {
@@ -111,6 +113,7 @@ impl Client {
         match (routing, pause) {
             (Routing::NeedsRefresh, _) => Routed::NeedsRefresh,
             (Routing::Held(history, deadline), _) => Routed::Held(history, deadline),
+            (Routing::Sequenced, _) => Routed::Sequenced,
             (Routing::Done, Some(pause)) => Routed::Pause(pause),
             (Routing::Done, None) => Routed::All,
         }
@@ -189,6 +192,7 @@ impl Client {
         if let Some(publisher) = &mut self.publisher {
             publisher.channels.resolve(&[token], false);
         }
+        self.confirms.sequence.iter_mut().for_each(|sequence| sequence.on_finished(&[token]));
         let PublishToken { channel, opening, number, .. } = token;
         self.orphaned.push(Publish {
             channel,
@@ -224,6 +228,13 @@ impl Client {
         if let Some(publisher) = &mut self.publisher {
             publisher.channels.resolve(&tokens, true);
             publisher.channels.resolve(&rejected, false);
+        }
+        if let Some(sequence) = &mut self.confirms.sequence {
+            sequence.on_finished(&tokens);
+            sequence.on_finished(&rejected);
+            if !rejected.is_empty() {
+                sequence.stop();
+            }
         }
         if !tokens.is_empty() {
             // A stream client's token stands for a whole chunk, whose messages the client counts.

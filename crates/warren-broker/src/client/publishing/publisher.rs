@@ -132,6 +132,8 @@ pub(crate) enum Routing {
     NeedsRefresh,
     /// The next publish must wait for the replays of this history, until the deadline at most.
     Held(QueueId, Instant),
+    /// The next publish must wait for the outcome of the previous one.
+    Sequenced,
 }
 
 impl Publisher {
@@ -387,6 +389,10 @@ impl Publisher {
         let mut entries = std::mem::take(&mut self.batch).into_iter();
         (self.previous_len, self.bytes) = (entries.len(), 0);
         while let Some(next) = entries.next() {
+            if confirms.sequence.as_ref().is_some_and(|sequence| sequence.must_wait()) {
+                self.put_back(next, entries, closed);
+                return Routing::Sequenced;
+            }
             let (mut publish, is_rerouted) = match next {
                 BatchEntry::Publish(publish) => (publish, false),
                 BatchEntry::Rerouted(publish) => (publish, true),
@@ -403,6 +409,10 @@ impl Publisher {
             // Publishes created by `Publish::independent` have `opening` 0 and are not affected by earlier
             // failures.
             if opening != 0 && closed.contains(&(channel, opening)) {
+                continue;
+            }
+            if confirms.sequence.as_ref().is_some_and(|sequence| sequence.is_stopped()) {
+                verdicts.push(Verdict::Rejected(publish));
                 continue;
             }
             // Routing modifies the properties. Keep the originals in case routing has to be retried.
@@ -423,17 +433,16 @@ impl Publisher {
                 if let Some(properties) = properties {
                     publish.message.properties = properties;
                 }
-                self.batch.push(match is_rerouted {
-                    true => BatchEntry::Rerouted(publish),
-                    false => BatchEntry::Publish(publish),
-                });
-                self.batch.extend(entries);
-                self.bytes = self.batch.iter().map(BatchEntry::message_bytes).sum();
-                self.closed = closed;
+                let entry =
+                    if is_rerouted { BatchEntry::Rerouted(publish) } else { BatchEntry::Publish(publish) };
+                self.put_back(entry, entries, closed);
                 if is_undecided {
                     self.collect_undecided(caller);
                 }
                 return wait;
+            }
+            if let Some(sequence) = confirms.sequence.as_mut().filter(|_| is_miss) {
+                sequence.stop();
             }
             if is_miss && let View::Unknown(error) = view {
                 if route.is_ok() {
@@ -443,6 +452,7 @@ impl Publisher {
                 route = Err(error.clone());
             }
             if is_rerouted && let Some(verdict) = check_reroute(&route, token, &mut self.reroute_order) {
+                confirms.sequence.iter_mut().for_each(|sequence| sequence.stop());
                 verdicts.push(verdict(publish));
                 continue;
             }
@@ -461,6 +471,9 @@ impl Publisher {
                         verdicts.push(Verdict::Returned(publish.clone()));
                     }
                     barrier.published(&route);
+                    if let Some(sequence) = &mut confirms.sequence {
+                        sequence.on_routed(token, &route, &caller.broker.catalogue().read());
+                    }
                     // Only MQTT clients have an identifier.
                     let has_trusted_id = properties.is_some() && !caller.client_id.is_empty();
                     confirms.expect(
@@ -485,6 +498,18 @@ impl Publisher {
         self.router.gate.finish();
         self.hold_deadline = None;
         Routing::Done
+    }
+
+    /// Keeps the rest of a batch for the next call of [`Self::route`].
+    fn put_back(
+        &mut self,
+        first: BatchEntry,
+        rest: impl Iterator<Item = BatchEntry>,
+        closed: Vec<(ChannelNumber, u32)>,
+    ) {
+        self.batch.extend(std::iter::once(first).chain(rest));
+        self.bytes = self.batch.iter().map(BatchEntry::message_bytes).sum();
+        self.closed = closed;
     }
 
     fn wait_for_replays(&mut self, caller: &Caller, route: &Route) -> Option<Routing> {

@@ -5,7 +5,7 @@ use warren_api::calls::{ChannelCounts, ChannelInfo, ConnectionInfo, HeldDeliveri
 use warren_queue::message_number;
 use warren_types::connection::{self, ConnectionDetails, Event, SINGLE_CHANNEL};
 use warren_types::holdings::Holding;
-use warren_types::{AMQPValue, ChannelNumber, NATIVE_MARKER_PROPERTY, QueueId};
+use warren_types::{AMQPValue, ChannelNumber, NATIVE_MARKER_PROPERTY, QueueId, STOP_AT_REFUSAL_PROPERTY};
 
 use super::channel_counts::Subject;
 use crate::client::{Client, Mode};
@@ -46,6 +46,9 @@ impl Client {
             let marker = listed.remove(NATIVE_MARKER_PROPERTY).as_ref().and_then(warren_message::scalar_text);
             self.inbox.native_marker = marker.filter(|name| name.len() <= usize::from(u8::MAX));
             client_properties = listed.into();
+        }
+        if client_properties.contains_key(STOP_AT_REFUSAL_PROPERTY) {
+            self.confirms.sequence.get_or_insert_default();
         }
         if let Some((listed, metrics_name)) = protocol {
             self.set_protocol(listed, metrics_name);
