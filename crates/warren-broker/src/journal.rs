@@ -12,7 +12,7 @@ use warren_proto::operate::{Browse, Browsed, OperatorRequest, Reply};
 use warren_proto::session::{Delivery, SessionRequest, SessionResponse};
 use warren_types::request::{Binding, ReturnReason};
 use warren_types::{
-    AMQPValue, AckMode, AmqpError, FieldTable, Message, Position, QueueHost, QueueSpec, ReplyCode,
+    AMQPValue, AckMode, AmqpError, Feature, FieldTable, Message, Position, QueueHost, QueueSpec, ReplyCode,
     SessionPublish,
 };
 
@@ -86,6 +86,12 @@ impl Journals {
         )
         .ok()?;
         Some(record.get("id").and_then(serde_json::Value::as_u64).unwrap_or_default())
+    }
+
+    /// Returns whether all nodes can read the records of a feature.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.broker.catalogue().read().supports(feature)
     }
 
     /// The virtual host.

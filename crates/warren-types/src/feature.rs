@@ -29,6 +29,8 @@ pub enum Feature {
     PasswordRotation,
     /// Delivering a message before its record is committed.
     EarlyDelivery,
+    /// Sending an MQTT client its PUBCOMP before the session log records that the message is published.
+    EarlyPubcomp,
 }
 
 impl Feature {
@@ -49,7 +51,8 @@ impl Feature {
             | Self::LinkAdministrators
             | Self::SessionOwners
             | Self::PasswordRotation
-            | Self::EarlyDelivery => 12,
+            | Self::EarlyDelivery
+            | Self::EarlyPubcomp => 12,
         }
     }
 

@@ -4,7 +4,7 @@ import random
 import time
 
 import pytest
-from kit import mqtt
+from kit import metrics, mqtt
 from kit.checker import missing
 from kit.cluster import Cluster
 from kit.faketime import Clock
@@ -69,6 +69,45 @@ def test_nothing_acknowledged_is_lost_and_qos_2_comes_once_though_nodes_die(own_
     subscriber.join(20)
     verify(history)
     assert len(history.confirmed) > 400 and not history.nacked
+
+
+@pytest.mark.parametrize("has_pubcomp", [False, True])
+def test_qos_2_is_stored_once_if_the_node_dies_right_after_routing(binary, tmp_path, has_pubcomp):
+    """The session log still has the message. The client repeats its PUBREL, or sends an equal message."""
+    with speak_mqtt(Cluster(binary, tmp_path, size=1)) as cluster:
+        [node] = cluster.nodes
+
+        def resume(name):
+            return mqtt.Client(("127.0.0.1", node.mqtt_port), 4, name).open(clean=False)
+
+        with resume("subscriber") as subscriber:
+            subscriber.subscribe("t", qos=1)
+            subscriber.disconnect()
+        with resume("publisher") as publisher:
+            publisher.store("t", b"same", qos=2, number=1)
+            node.kill()
+        node.start()
+        node.wait_ready()
+        with resume("publisher") as publisher, resume("subscriber") as subscriber:
+            if not has_pubcomp:
+                publisher.ack(mqtt.PUBREL, 1)
+                publisher.expect(mqtt.PUBCOMP)
+            publisher.store("t", b"same", qos=2, number=1, dup=1)
+            assert [message.payload for message in subscriber.messages(2)] == [b"same"] * 2
+            subscriber.expect_no_message("t")
+
+
+def test_a_qos_2_publish_takes_two_syncs(binary, tmp_path):
+    with speak_mqtt(Cluster(binary, tmp_path, size=1)) as cluster:
+        [node] = cluster.nodes
+        subscriber, publisher = (mqtt.Client(("127.0.0.1", node.mqtt_port), 4, name) for name in "sp")
+        with subscriber.open(clean=False), publisher.open(clean=False):
+            subscriber.subscribe("t", qos=1)
+            subscriber.disconnect()
+            before = metrics.total(node, "warren_log_syncs_total")
+            for _ in range(100):
+                publisher.store("t", b"x", qos=2)
+            assert 200 <= metrics.total(node, "warren_log_syncs_total") - before < 250
 
 
 def test_an_alarm_stops_publishers_only_and_a_node_that_stops_says_so(binary, tmp_path):

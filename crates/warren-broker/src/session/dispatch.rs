@@ -60,6 +60,7 @@ impl SessionTask {
                 self.home.expedite();
                 self.settlement_waiters.push((None, waiting));
             }
+            SessionInput::RecordedLater(waiting) => self.settlement_waiters.push((None, waiting)),
             SessionInput::PublishBarrier(waiting) => {
                 self.barriers.push_back((self.home.unconfirmed_sequences().end, waiting));
             }

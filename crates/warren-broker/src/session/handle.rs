@@ -73,6 +73,8 @@ pub(crate) enum SessionInput {
     },
     /// Notifies the sender once all earlier settlements and returns are committed.
     Recorded(oneshot::Sender<()>),
+    /// Like `Recorded`, but does not expedite the commit.
+    RecordedLater(oneshot::Sender<()>),
     /// Notifies the sender once the host has confirmed or rejected all earlier publishes.
     PublishBarrier(oneshot::Sender<()>),
 }

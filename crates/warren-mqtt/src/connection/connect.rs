@@ -144,7 +144,15 @@ impl Connection {
     }
 
     pub(super) fn on_session(&mut self, stored: StoredSession) {
-        let StoredSession { queues, log: records, had_delayed_will, is_contended, revoked } = stored;
+        let StoredSession {
+            queues,
+            log: records,
+            had_delayed_will,
+            is_contended,
+            revoked,
+            allows_early_pubcomp,
+        } = stored;
+        self.inbound.allows_early_pubcomp = allows_early_pubcomp;
         let exists = had_delayed_will || queues.iter().any(Option::is_some);
         let [qos0, qos1, log] = queues;
         for (queue_kind, queue) in SessionQueueKind::ALL.into_iter().zip([qos0, qos1]) {

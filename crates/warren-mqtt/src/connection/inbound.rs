@@ -5,6 +5,10 @@
 //! session, a QoS 2 message is written to the session log before PUBREC and routed on PUBREL, so the client
 //! can resend either packet to another node. Other sessions route the message immediately, because no later
 //! connection can resend it.
+//!
+//! PUBCOMP does not wait until the log has dropped the message, so a later connection may find one that is complete. If
+//! the client repeats its PUBREL, the queues drop the copy by its publish ID. If it sends a PUBLISH, that replaces the
+//! message: a client never repeats a PUBLISH after its PUBREL, so the stored one is either complete or was never routed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -30,6 +34,9 @@ const PIPELINE_MAX_BYTES: usize = 1 << 20;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum total size of a session's messages that are waiting for PUBREL.
 const UNRELEASED_MAX_BYTES: usize = 64 << 20;
+/// The total size of completed messages that the log may still have, above which PUBCOMP waits for it. After a crash they
+/// count towards `UNRELEASED_MAX_BYTES` until their packet identifiers are used again.
+const UNRECORDED_MAX_BYTES: usize = 128 << 10;
 
 /// The state of the acknowledgement handshake for an inbound packet identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +75,7 @@ pub(super) struct Inbound {
     tags_client_id: bool,
     aliases: IncomingAliases,
     pub(super) is_blocked: bool,
+    pub(super) allows_early_pubcomp: bool,
     last_number: u64,
     handshakes: BTreeMap<u16, Handshake>,
     pub(super) slots: Slots,
@@ -95,6 +103,7 @@ impl Inbound {
             tags_client_id: false,
             aliases: IncomingAliases::default(),
             is_blocked: false,
+            allows_early_pubcomp: false,
             last_number: 0,
             handshakes: BTreeMap::new(),
             slots: Slots::default(),
@@ -171,7 +180,8 @@ impl Connection {
             return self.submit(0, message, retain);
         }
         let log = self.log.as_ref().map(|log| &log.state);
-        let is_logged = log.is_some_and(|log| log.received(id).is_some() && !log.is_stale(id, &message));
+        let is_logged = log.is_some_and(|log| log.is_received_here(id));
+        let replaces = log.is_some_and(|log| log.received(id).is_some());
         match self.inbound.handshakes.get(&id) {
             // Ignore the duplicate. The acknowledgement of the original covers it.
             Some(Handshake::Storing { .. } | Handshake::Releasing) => return,
@@ -182,7 +192,7 @@ impl Connection {
         }
         self.inbound.handshakes.insert(id, Handshake::Storing { is_released: false });
         let retries = self.client.version != Version::V5;
-        let uses_log = qos == Qos::ExactlyOnce && self.session.is_persistent();
+        let uses_log = qos == Qos::ExactlyOnce && (self.session.is_persistent() || replaces);
         if uses_log {
             self.actions.push_back(Action::Authorize(message.clone()));
             self.inbound.authorizing = Some(Box::new((id, message)));
@@ -373,7 +383,7 @@ impl Connection {
         if let Err(failure) = result {
             return self.refuse_publish(AckKind::PubRec, id, failure, out);
         }
-        if self.log_mut().state.received_bytes() >= UNRELEASED_MAX_BYTES {
+        if self.log_mut().state.received_bytes_except(id) >= UNRELEASED_MAX_BYTES {
             let failure =
                 Failure::new(Reason::QuotaExceeded, "too many QoS 2 messages are waiting for PUBREL");
             return self.refuse_publish(AckKind::PubRec, id, failure, out);
@@ -420,9 +430,15 @@ impl Connection {
         // After any other failure the message stays in the log, and the client repeats its PUBREL.
         let is_final = failure.as_ref().is_none_or(|failure| failure.reason == Reason::NotAuthorized);
         if is_final {
+            // A refused message has no publish ID in any queue, so only the record keeps it from being routed again.
+            let may_be_early = failure.is_none() && self.inbound.allows_early_pubcomp;
             let log = self.log_mut();
             log.state.published(id);
-            log.after_write(Waiter::Pubcomp(id));
+            if may_be_early && log.state.unrecorded_bytes() <= UNRECORDED_MAX_BYTES {
+                self.complete_inbound(id, out);
+            } else {
+                log.after_write(Waiter::Pubcomp(id));
+            }
         }
         if let Some(failure) = failure.filter(|_| !is_final || self.settings.disconnects_unauthorized) {
             self.fail(failure, out);

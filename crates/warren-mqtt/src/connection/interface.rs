@@ -103,7 +103,8 @@ pub enum Action {
     Enqueue(String, Vec<Message>),
     /// Settle a delivery.
     Settle(Settlement, DeliveryRef),
-    /// Acknowledge a delivery. The response is [`Event::Settled`], once the acknowledgement is durable.
+    /// Acknowledge a delivery. The response is [`Event::Settled`], once the acknowledgement is durable. The number is the
+    /// identifier of the PUBREL that waits for it, or 0 if none does.
     SettleDurably(u16, DeliveryRef),
     /// A delivery of `bytes` was encoded, and ends at offset `end` of the output buffer.
     #[allow(missing_docs, reason = "described above")]
@@ -227,6 +228,8 @@ pub struct StoredSession {
     pub is_contended: bool,
     /// The filters that the session's user may no longer read.
     pub revoked: Vec<String>,
+    /// Whether the cluster supports [`warren_types::Feature::EarlyPubcomp`].
+    pub allows_early_pubcomp: bool,
 }
 
 /// One durable queue of a session.

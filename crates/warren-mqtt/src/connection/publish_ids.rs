@@ -22,8 +22,11 @@ impl Slots {
     /// Reserves the slots of the messages that earlier connections left unfinished.
     pub(super) fn restore<'a>(messages: impl Iterator<Item = (u16, &'a Message)>) -> Self {
         let slot = |(id, message)| Some((id, PublishId::of(message)?.slot));
-        let by_packet_id: BTreeMap<u16, u32> = messages.filter_map(slot).collect();
-        let used: BTreeSet<u32> = by_packet_id.values().copied().collect();
+        let mut by_packet_id: BTreeMap<u16, u32> = messages.filter_map(slot).collect();
+        let mut used = BTreeSet::new();
+        let shared = BTreeSet::from_iter(by_packet_id.values().copied().filter(|slot| !used.insert(*slot)));
+        // A slot that several messages have stays taken, because one of them does not free it.
+        by_packet_id.retain(|_, slot| !shared.contains(slot));
         let next = used.last().map_or(0, |last| last.saturating_add(1));
         let free = (0..next.min(u16::MAX.into())).rev().filter(|slot| !used.contains(slot)).collect();
         Self { by_packet_id, free, next }

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use warren_message::PublishId;
 use warren_types::{DeliveryRef, Message, Position, QueueHost, QueueId, ShardId, ShortStr, SubscriptionId};
 
 use super::*;
+use crate::stored::session_log::SessionLog;
 use crate::topic::Sparkplug;
 use crate::{Outbound, Qos, Sender};
 
@@ -17,11 +19,15 @@ const CONNECT_PERSISTENT: &[u8] = b"\x10\x0d\0\x04MQTT\x04\x00\0\0\0\x01c";
 #[derive(Default)]
 struct Broker {
     session: StoredSession,
+    connections: u64,
     routed: Vec<Bytes>,
     retained: Vec<Bytes>,
     will: Option<Option<u32>>,
     /// The messages in the session's queue, by position.
     queue: BTreeMap<u64, Message>,
+    /// The publish IDs of `routed`. Like a queue, the broker drops a message whose ID it has seen.
+    publish_ids: Vec<PublishId>,
+    log_writes: usize,
     log_failure: Option<Failure>,
     refuses_publishes: bool,
     is_retained_store_full: bool,
@@ -38,7 +44,8 @@ struct World {
 }
 
 impl World {
-    fn connect(broker: Broker, connect: &[u8]) -> Self {
+    fn connect(mut broker: Broker, connect: &[u8]) -> Self {
+        broker.connections += 1;
         let settings = Settings {
             exchange: ShortStr::try_from("amq.topic").unwrap(),
             sparkplug: Sparkplug::Off,
@@ -53,7 +60,7 @@ impl World {
             login_timeout: Duration::from_secs(10),
         };
         let (machine, input, out) =
-            (Connection::new(Arc::new(settings), 1), BytesMut::new(), BytesMut::new());
+            (Connection::new(Arc::new(settings), broker.connections), BytesMut::new(), BytesMut::new());
         let mut world =
             Self { machine, broker, input, out, is_finished: false, actions_until_crash: usize::MAX };
         world.input.extend_from_slice(connect);
@@ -96,7 +103,11 @@ impl World {
             Action::Request(tag, request) => Event::Response(tag, Ok(broker.respond(request))),
             Action::Authorize(_) => Event::Authorized(authorized),
             Action::Publish(number, message) => {
-                broker.routed.push(message.body);
+                let id = PublishId::of(&message);
+                if id.is_none_or(|id| !broker.publish_ids.contains(&id)) {
+                    broker.publish_ids.extend(id);
+                    broker.routed.push(message.body);
+                }
                 Event::Published(number, Outcome::Stored)
             }
             Action::Retain(messages) if broker.is_retained_store_full => {
@@ -117,6 +128,7 @@ impl World {
                 Event::Logged(Err(broker.log_failure.clone()?))
             }
             Action::WriteLog { write, expires_ms } => {
+                broker.log_writes += 1;
                 broker.session.queues[2] = Some(StoredQueue { expires_ms, bindings: Vec::new() });
                 broker.session.log.retain(|_| !write.replaces);
                 broker.session.log.extend(write.records);
@@ -227,6 +239,38 @@ fn a_refused_retained_value_is_routed_before_the_value_that_replaces_it() {
     );
 }
 
+fn upgraded_broker(allows_early_pubcomp: bool) -> Broker {
+    Broker {
+        session: StoredSession { allows_early_pubcomp, ..StoredSession::default() },
+        ..Broker::default()
+    }
+}
+
+#[test]
+fn a_qos_2_publish_waits_for_one_log_write_once_all_nodes_are_upgraded() {
+    for (is_upgraded, writes) in [(true, 10), (false, 20)] {
+        let mut world = World::connect(upgraded_broker(is_upgraded), CONNECT_PERSISTENT);
+        for _ in 0..10 {
+            assert_eq!(world.send(b"\x34\x06\0\x01t\0\x07x"), b"\x50\x02\0\x07");
+            assert_eq!(world.send(b"\x62\x02\0\x07"), b"\x70\x02\0\x07");
+        }
+        assert_eq!((world.broker.routed.len(), world.broker.log_writes), (10, writes));
+    }
+}
+
+#[test]
+fn a_crash_leaves_a_bounded_amount_of_completed_messages_in_the_log() {
+    let mut world = World::connect(upgraded_broker(true), CONNECT_PERSISTENT);
+    for id in 1..=255 {
+        world.send(&[&b"\x34\xed\x07\0\x01t\0"[..], &[id], &[0; 1000]].concat());
+    }
+    for id in 1..=255 {
+        assert_eq!(world.send(&[0x62, 2, 0, id]), [0x70, 2, 0, id]);
+    }
+    let log = SessionLog::restore(&world.broker.session.log, Default::default());
+    assert!(log.received_bytes_except(0) <= 128 << 10);
+}
+
 #[test]
 fn log_compaction_preserves_incomplete_handshake() {
     let mut world = World::connect(Broker::default(), CONNECT_PERSISTENT);
@@ -330,5 +374,31 @@ proptest! {
         }
         prop_assert_eq!(passed_on, [1, 2, 3]);
         prop_assert!(broker.queue.is_empty());
+    }
+
+    /// The client publishes equal messages under one packet identifier, and the node crashes after any number of actions.
+    /// The last response before a crash may be lost.
+    #[test]
+    fn qos_2_publish_is_exactly_once_across_crashes(
+        lives in prop::collection::vec((0..10_usize, any::<bool>()), 0..8),
+        is_upgraded: bool,
+    ) {
+        let (mut broker, mut responses, mut is_resent) = (upgraded_broker(is_upgraded), 0, false);
+        for (actions_until_crash, loses_response) in lives.into_iter().chain([(usize::MAX, false)]) {
+            let mut world = World::connect(broker, CONNECT_PERSISTENT);
+            world.actions_until_crash = actions_until_crash;
+            while responses < 8 {
+                let publish = [0x34 | u8::from(is_resent) << 3, 6, 0, 1, b't', 0, 7, b'x'];
+                let response = world.send(if responses % 2 == 0 { &publish } else { b"\x62\x02\0\x07" });
+                is_resent = response.is_empty() || (loses_response && world.actions_until_crash <= 1);
+                if is_resent {
+                    break;
+                }
+                responses += 1;
+                prop_assert_eq!(world.broker.routed.len(), responses / 2);
+            }
+            broker = world.broker;
+        }
+        prop_assert_eq!(broker.routed.len(), 4);
     }
 }

@@ -4,7 +4,7 @@
 //! | Record | Written before | Meaning |
 //! | --- | --- | --- |
 //! | received | PUBREC | the client published this message with this packet identifier |
-//! | published | PUBCOMP | the queues have stored that message |
+//! | published | the next received record | the queues have stored that message |
 //! | release | PUBREL | the client has received the delivery at this queue position and is waiting for PUBREL |
 //!
 //! A replaced connection on a paused or partitioned node may still write to the log. The first two record
@@ -71,6 +71,7 @@ pub(crate) struct SessionLog {
     /// The messages waiting for PUBREL, each with a flag that is set if an earlier connection received it.
     received: BTreeMap<u16, (Message, bool)>,
     received_bytes: usize,
+    unrecorded_bytes: usize,
     releases: BTreeMap<Location, Release>,
     /// The outgoing QoS 2 deliveries that are waiting for PUBCOMP, by packet identifier.
     pending_pubrels: BTreeMap<u16, Location>,
@@ -133,16 +134,19 @@ impl SessionLog {
         self.received.iter().map(|(id, (message, _))| (*id, message))
     }
 
-    /// Returns whether an earlier connection stored a different message under this packet identifier. If so,
-    /// the client has lost its session state and `message` is not a duplicate.
-    pub(crate) fn is_stale(&self, id: u16, message: &Message) -> bool {
-        self.received.get(&id).is_some_and(|(stored, is_restored)| {
-            *is_restored && (stored.body != message.body || stored.routing_key != message.routing_key)
-        })
+    /// Returns whether this connection has received a message that is waiting for a PUBREL with this identifier.
+    pub(crate) fn is_received_here(&self, id: u16) -> bool {
+        self.received.get(&id).is_some_and(|(_, is_restored)| !is_restored)
     }
 
-    pub(crate) fn received_bytes(&self) -> usize {
-        self.received_bytes
+    /// Returns the size of the messages that are waiting for PUBREL, without the one that has this identifier.
+    pub(crate) fn received_bytes_except(&self, id: u16) -> usize {
+        self.received_bytes - self.received(id).map_or(0, Message::size)
+    }
+
+    /// Returns the size of the published messages whose records are not being written yet.
+    pub(crate) fn unrecorded_bytes(&self) -> usize {
+        self.unrecorded_bytes
     }
 
     /// Stores a message until its PUBREL.
@@ -162,6 +166,7 @@ impl SessionLog {
 
     /// Records that a received message has been published.
     pub(crate) fn published(&mut self, id: u16) {
+        self.unrecorded_bytes += self.received(id).map_or(0, Message::size);
         self.forget(id);
         let record = copy_with_header(
             &received_record(self.epoch, id, &empty_record()),
@@ -237,6 +242,7 @@ impl SessionLog {
     /// with the current state.
     pub(crate) fn take_write(&mut self) -> LogWrite {
         let mut records = std::mem::take(&mut self.unwritten);
+        self.unrecorded_bytes = 0;
         let size = |records: &[Message]| records.iter().map(Message::size).sum::<usize>();
         self.written += records.len();
         self.written_bytes += size(&records);

@@ -270,6 +270,7 @@ impl Broker {
             had_delayed_will: false,
             is_contended: self.is_partitioned,
             revoked: Vec::new(),
+            allows_early_pubcomp: true,
         }
     }
 

@@ -83,13 +83,20 @@ impl Client {
     }
 
     /// Acknowledges a delivery. The future resolves to `true` once the acknowledgement is durable, or to
-    /// `false` if the node stops first.
-    pub fn settle_durably(&mut self, delivery: DeliveryRef) -> impl Future<Output = bool> + Send + use<> {
+    /// `false` if the node stops first. Unless the client `is_waiting`, the acknowledgement is batched like any other.
+    pub fn settle_durably(
+        &mut self,
+        delivery: DeliveryRef,
+        is_waiting: bool,
+    ) -> impl Future<Output = bool> + Send + use<> {
         self.unacked.remove(&[delivery]);
         self.count_settled(SINGLE_CHANNEL, Settlement::Ack, &[delivery]);
         self.settle(Settlement::Ack, &[delivery]);
         let (sender, recorded) = oneshot::channel();
-        self.send(delivery.host, SessionInput::Recorded(sender));
+        self.send(
+            delivery.host,
+            if is_waiting { SessionInput::Recorded(sender) } else { SessionInput::RecordedLater(sender) },
+        );
         async move { recorded.await.is_ok() }
     }
 

@@ -222,7 +222,7 @@ impl LoggedIn {
             events.push(Event::Blocked(true));
             match (&action, &mut self.blocked_actions) {
                 (Action::Authorize(_) | Action::Retain(_), Some(blocked)) => return blocked.push(action),
-                // The next connection would get a PUBREC for a QoS 2 message that is in the session log.
+                // The client gets no PUBREC, and so sends the message again.
                 (Action::Authorize(_), None) => {
                     let failure = Failure::new(Reason::ServerUnavailable, "publishers are blocked");
                     return events.push(Event::Authorized(Err(failure)));
@@ -282,7 +282,7 @@ impl LoggedIn {
             Action::Cancel(consumer) => self.command(Command::Unsubscribe(consumer)),
             Action::Request(tag, request) => self.request(tag, request, settings, events),
             Action::SettleDurably(id, delivery) => {
-                let recorded = self.channel.settle_durably(delivery);
+                let recorded = self.channel.settle_durably(delivery, id != 0);
                 self.tasks
                     .push(Box::pin(async move { recorded.await.then_some(Event::Settled(id, delivery)) }));
             }

@@ -14,7 +14,7 @@ use warren_mqtt::stored::will::StoredWill;
 use warren_types::connection::Command;
 use warren_types::request::{self, QueueDelete};
 use warren_types::table::integer;
-use warren_types::{AmqpError, Message, ReplyCode};
+use warren_types::{AmqpError, Feature, Message, ReplyCode};
 
 use super::LoggedIn;
 use super::access::need_of_will;
@@ -218,6 +218,7 @@ impl LoggedIn {
         let (store, id, is_new) = (Arc::clone(&self.store), Arc::clone(&self.id), self.has_assigned_id);
         self.respond(tag, async move {
             let mut session = Box::<StoredSession>::default();
+            session.allows_early_pubcomp = store.journals.supports(Feature::EarlyPubcomp);
             if is_new || is_bug_injected(InjectedBug::ForgetSession) {
                 return Ok(Response::Session(session));
             }
