@@ -67,6 +67,10 @@ impl<D: Copy> Window<D> {
         self.open.iter().find(|(_, (_, delivery))| is_wanted(delivery)).map(|(id, (stage, _))| (*id, *stage))
     }
 
+    pub(crate) fn stages(&self) -> impl Iterator<Item = Stage> {
+        self.open.values().map(|(stage, _)| *stage)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.open.len()
     }

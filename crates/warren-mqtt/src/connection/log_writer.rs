@@ -11,6 +11,9 @@ use crate::stored::session_log::SessionLog;
 
 /// How long a write is delayed for batching if no packet is waiting for it.
 const LAZY_WRITE_DELAY: Duration = Duration::from_millis(100);
+/// How long PUBRELs wait for the rest of a full window. Parts of a window that are logged separately would otherwise stay
+/// separate, and each of them would keep waiting for the others' writes.
+const WINDOW_WRITE_DELAY: Duration = Duration::from_millis(2);
 
 /// A packet to send once its log record is stored.
 #[derive(Clone, Copy, Debug)]
@@ -67,8 +70,18 @@ impl Connection {
     pub(super) fn write_log(&mut self) -> bool {
         let is_ready = |log: &&mut Box<LogWriter>| log.in_flight.is_none() && log.state.has_unwritten();
         let Some(log) = self.log.as_mut().filter(is_ready) else { return false };
-        let is_urgent = !log.next.is_empty() || self.closing.has_begun();
-        if !is_urgent && *log.write_at.get_or_insert(self.now.elapsed + LAZY_WRITE_DELAY) > self.now.elapsed {
+        let has_only_pubrels = || log.next.iter().all(|waiter| matches!(waiter, Waiter::Pubrel(_)));
+        let delay = if self.closing.has_begun() {
+            Duration::ZERO
+        } else if log.next.is_empty() {
+            LAZY_WRITE_DELAY
+        } else if has_only_pubrels() && self.outbound.expects_pubrecs(self.client.in_flight_max) {
+            WINDOW_WRITE_DELAY
+        } else {
+            Duration::ZERO
+        };
+        let latest = self.now.elapsed + delay;
+        if *log.write_at.insert(log.write_at.map_or(latest, |at| at.min(latest))) > self.now.elapsed {
             return false;
         }
         (log.write_at, log.in_flight) = (None, Some(std::mem::take(&mut log.next)));

@@ -66,6 +66,12 @@ impl Outbound {
         self.window.is_empty()
     }
 
+    /// Whether the window is full, and some of its QoS 2 deliveries or their successors have yet to get a PUBREC.
+    pub(super) fn expects_pubrecs(&self, in_flight_max: u16) -> bool {
+        self.window.len() >= usize::from(in_flight_max)
+            && self.window.stages().any(|stage| matches!(stage, Stage::SentQos2 | Stage::Released))
+    }
+
     pub(super) fn is_drained(&self) -> bool {
         self.settling == 0
     }

@@ -134,6 +134,22 @@ fn the_receive_maximum_holds_back_only_publishes() {
 }
 
 #[test]
+fn the_pubrels_of_a_full_window_share_a_log_write_unless_the_client_is_slow() {
+    let mut broker = Broker::new();
+    let client = broker.subscriber(&Connect::resume(5, "s").with("21 0002"), "t", 2);
+    let publisher = broker.connect(&Connect::clean(5, "p"));
+    for id in 1..=4 {
+        broker.send(publisher, &publish("t", &id.to_string(), 2, id));
+    }
+    assert_eq!(broker.send(client, &ack(PUBREC, 2)), ["t=1 q2 #2", "t=2 q2 #3"]);
+    assert_eq!(broker.send(client, &ack(PUBREC, 3)), ["PUBREL #2", "PUBREL #3"]);
+    assert_eq!(broker.send(client, &ack(PUBCOMP, 2)), ["t=3 q2 #4"]);
+    assert_eq!(broker.send(client, &ack(PUBREC, 4)), NOTHING);
+    broker.wait_ms(2);
+    assert_eq!(broker.read(client), ["PUBREL #4"]);
+}
+
+#[test]
 fn a_message_that_is_too_large_for_the_client_does_not_block_the_next() {
     let mut broker = Broker::new();
     let client = broker.subscriber(&Connect::clean(5, "s").with("27 00000020 21 0001"), "t", 1);
