@@ -185,7 +185,8 @@ impl IssueContext {
             Condition::HaltedShard => "that replica is halted, and the other shards keep running".to_owned(),
             _ => self.reaction(),
         };
-        format!("{} {}: {reaction}; {remedy}", self.name, with_duration(what, self.duration))
+        let separator = if reaction.is_empty() { "" } else { "; " };
+        format!("{} {}: {reaction}{separator}{remedy}", self.name, with_duration(what, self.duration))
     }
 
     /// Returns whether the node's alarms block publishers to durable queues.
@@ -268,6 +269,12 @@ mod tests {
             nodes: 3,
             ..IssueContext::default()
         }
+    }
+
+    #[test]
+    fn a_single_node_without_a_reaction_names_only_the_remedy() {
+        let single = IssueContext { nodes: 1, ..facts(&[Condition::SlowDisk, Condition::LocalAlarms]) };
+        assert!(single.describe(Condition::SlowDisk).contains("for 2 min: check the volume"));
     }
 
     #[test]
