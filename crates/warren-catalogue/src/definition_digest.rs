@@ -3,10 +3,10 @@
 //! Logs contain these digests, so their inputs must never change after a release. They omit what clients and the
 //! cluster change by themselves: temporary queues, hosts and the times of logins.
 
-use sha2::{Digest as _, Sha256};
 use warren_proto::catalogue::{Command, Destination, ExchangeRecord, Hashing, Subject, UserRecord};
 use warren_types::{QueueSpec, table};
 
+use crate::digest::{of_bytes, of_command};
 use crate::state::Catalogue;
 
 impl Catalogue {
@@ -18,8 +18,7 @@ impl Catalogue {
                 self.exchange(vhost, name).map_or(0, |exchange| self.exchange_digest(vhost, exchange))
             }
             Subject::Policies(vhost) => {
-                let policies = self.policies(vhost, false).chain(self.policies(vhost, true));
-                sum(policies.map(|policy| of_command(&Command::SetPolicy(policy.clone()))))
+                self.vhosts.get(vhost.as_str()).map_or(0, |vhost| vhost.policies.digest())
             }
             Subject::Topology(vhost) => {
                 let exchanges = self.exchanges(vhost).filter(|exchange| !exchange.auto_delete);
@@ -76,15 +75,6 @@ fn of_queue(queue: &QueueSpec) -> u64 {
     let mut bytes = queue.id.0.to_le_bytes().to_vec();
     table::encode(&queue.arguments, &mut bytes);
     of_bytes(&bytes)
-}
-
-/// A definition is hashed as the command that creates it, because that encoding is stable.
-fn of_command(command: &Command) -> u64 {
-    of_bytes(&command.encode())
-}
-
-fn of_bytes(bytes: &[u8]) -> u64 {
-    Sha256::digest(bytes).iter().take(8).fold(0, |digest, byte| (digest << 8) | u64::from(*byte))
 }
 
 /// The result does not depend on the order of an index.

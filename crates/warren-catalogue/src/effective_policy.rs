@@ -22,16 +22,26 @@ impl Catalogue {
         vhost.flat_map(move |vhost| vhost.policies.by_kind(operator).values().map(|policy| &policy.record))
     }
 
-    /// Returns the policies in effect for a queue. Each call matches the queue's name against every policy of
-    /// the virtual host.
+    /// Looks up a user policy or an operator policy.
+    #[must_use]
+    pub fn policy(&self, vhost: &str, operator: bool, name: &str) -> Option<&PolicyRecord> {
+        self.vhosts.get(vhost)?.policies.get(operator, name)
+    }
+
+    /// Whether any policy of the virtual host has the key `expires`.
+    #[must_use]
+    pub fn has_expiry_policy(&self, vhost: &str) -> bool {
+        self.vhosts.get(vhost).is_some_and(|vhost| vhost.policies.sets_expiry())
+    }
+
+    /// Returns the policies in effect for a queue.
     #[must_use]
     pub fn queue_policy(&self, queue: &QueueSpec) -> EffectivePolicy<'_> {
         let vhost = self.vhosts.get(&queue.vhost);
         vhost.map(|vhost| vhost.policies.for_queue(queue)).unwrap_or_default()
     }
 
-    /// Returns the policies in effect for an exchange. Each call matches the name against every policy of the
-    /// virtual host.
+    /// Returns the policies in effect for an exchange.
     #[must_use]
     pub fn exchange_policy(&self, vhost: &str, name: &str) -> EffectivePolicy<'_> {
         self.vhosts.get(vhost).map(|vhost| vhost.policies.for_exchange(name)).unwrap_or_default()

@@ -58,6 +58,9 @@ impl Vhost {
     // Checks that every binding is indexed at both ends, and that there are no other index entries.
     fn check(&self) -> Result<(), String> {
         let mut outgoing = 0;
+        if !self.has_consistent_names() {
+            return Err("the index of queue names differs from the queues".to_owned());
+        }
         if !self.orphaned_queues.is_empty() {
             return Err("the queues of deleted exchanges were not removed".to_owned());
         }

@@ -22,6 +22,17 @@ pub(crate) struct QueueIndex {
 }
 
 impl QueueIndex {
+    /// Copies the indexes that are cheap to copy. The copy cannot find the queues of a connection.
+    pub(crate) fn without_owners(&self) -> Self {
+        Self {
+            specs: self.specs.clone(),
+            by_host: self.by_host.clone(),
+            by_owner: BTreeMap::new(),
+            load: self.load.clone(),
+            with_history: self.with_history,
+        }
+    }
+
     /// Makes a shard available for new queues.
     pub(crate) fn add_shard(&mut self, shard: ShardId) {
         self.load.insert((self.count(QueueHost::Shard(shard)), shard));

@@ -5,16 +5,20 @@
 //! way. A policy that does not fit a queue's type or arguments is skipped, and the next one applies.
 
 mod index;
+mod literals;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use warren_proto::catalogue::{ApplyTo, PolicyReach, PolicyRecord};
+use warren_proto::catalogue::{ApplyTo, Command, PolicyReach, PolicyRecord};
 use warren_types::queue_arguments::{PolicyKey, QueueKind};
 use warren_types::{AmqpError, FieldTable, QueueSpec, ReplyCode};
 
 use self::index::PolicyIndex;
+pub(crate) use self::literals::Literals;
 use crate::access::Pattern;
 use crate::arguments::without;
+use crate::digest::of_command;
 use crate::groups::arguments::{CONCURRENCY, has_extension_key, is_linear_retry, policy_key};
 use crate::groups::conflicts::{self, usable_arguments};
 use crate::names::{amqp_error, is_hidden};
@@ -76,6 +80,7 @@ pub(crate) struct Policy {
     /// The queue types that the policy's keys exclude, each with one such key.
     excluded: Vec<(QueueKind, &'static str)>,
     may_conflict: bool,
+    digest: u64,
 }
 
 impl Policy {
@@ -110,7 +115,14 @@ impl Policy {
         })?;
         let exclusion = |kind| Some((kind, excluding_key(&record, record.reach, kind)?));
         let excluded = QueueKind::ALL.into_iter().filter_map(exclusion).collect();
-        Ok(Self { may_conflict: conflicts::may_conflict(&record.definition), record, pattern, excluded })
+        let digest = of_command(&Command::SetPolicy(record.clone()));
+        Ok(Self {
+            may_conflict: conflicts::may_conflict(&record.definition),
+            record,
+            pattern,
+            excluded,
+            digest,
+        })
     }
 
     /// Returns why the policy does not apply to a queue, or `None` if it does.
@@ -165,6 +177,10 @@ impl Policy {
 
     pub(crate) fn matches_name(&self, name: &str) -> bool {
         self.pattern.matches(name)
+    }
+
+    fn sets_expiry(&self) -> bool {
+        self.record.definition.contains_key("expires")
     }
 
     fn applies_to_exchange(&self, name: &str) -> bool {
@@ -226,18 +242,22 @@ impl PolicyScope {
 /// A virtual host's policies.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Policies {
-    users: BTreeMap<String, Policy>,
-    operators: BTreeMap<String, Policy>,
+    users: BTreeMap<String, Arc<Policy>>,
+    operators: BTreeMap<String, Arc<Policy>>,
     user_index: PolicyIndex,
     operator_index: PolicyIndex,
+    /// The sum of the policies' digests.
+    digest: u64,
+    /// The number of policies with the key `expires`.
+    with_expiry: usize,
 }
 
 impl Policies {
-    pub(crate) fn by_kind(&self, operator: bool) -> &BTreeMap<String, Policy> {
+    pub(crate) fn by_kind(&self, operator: bool) -> &BTreeMap<String, Arc<Policy>> {
         if operator { &self.operators } else { &self.users }
     }
 
-    fn by_kind_mut(&mut self, operator: bool) -> (&mut BTreeMap<String, Policy>, &mut PolicyIndex) {
+    fn by_kind_mut(&mut self, operator: bool) -> (&mut BTreeMap<String, Arc<Policy>>, &mut PolicyIndex) {
         if operator {
             (&mut self.operators, &mut self.operator_index)
         } else {
@@ -249,17 +269,38 @@ impl Policies {
         self.by_kind(operator).get(name).map(|policy| &policy.record)
     }
 
-    pub(crate) fn insert(&mut self, policy: Policy) {
+    pub(crate) fn len(&self) -> usize {
+        self.users.len() + self.operators.len()
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    pub(crate) fn sets_expiry(&self) -> bool {
+        self.with_expiry > 0
+    }
+
+    pub(crate) fn insert(&mut self, policy: Arc<Policy>) {
         self.remove(policy.record.operator, &policy.record.name);
+        self.digest = self.digest.wrapping_add(policy.digest);
+        self.with_expiry += usize::from(policy.sets_expiry());
         let (policies, index) = self.by_kind_mut(policy.record.operator);
         index.insert(&policy.record.pattern, &policy.record.name);
         policies.insert(policy.record.name.clone(), policy);
     }
 
-    /// Removes a policy. Returns false if it does not exist.
-    pub(crate) fn remove(&mut self, operator: bool, name: &str) -> bool {
+    pub(crate) fn remove(&mut self, operator: bool, name: &str) {
         let (policies, index) = self.by_kind_mut(operator);
-        policies.remove(name).inspect(|policy| index.remove(&policy.record.pattern, name)).is_some()
+        let Some(policy) = policies.remove(name) else { return };
+        index.remove(&policy.record.pattern, name);
+        self.digest = self.digest.wrapping_sub(policy.digest);
+        self.with_expiry = self.with_expiry.saturating_sub(policy.sets_expiry().into());
+    }
+
+    /// Returns the policies of both kinds whose patterns may match a name.
+    pub(crate) fn all_candidates(&self, name: &str) -> Vec<&Arc<Policy>> {
+        [self.candidates(false, name), self.candidates(true, name)].concat()
     }
 
     pub(crate) fn for_exchange(&self, name: &str) -> EffectivePolicy<'_> {
@@ -307,16 +348,17 @@ impl Policies {
 
     /// Returns the names of all user policies that match a queue.
     pub(crate) fn matching_queue(&self, queue: &QueueSpec) -> Vec<String> {
-        self.matching(|policy| !is_exempt(queue) && policy.mismatch(queue).is_none())
+        self.matching(&queue.name, |policy| !is_exempt(queue) && policy.mismatch(queue).is_none())
     }
 
     /// Returns the names of all user policies that match an exchange.
     pub(crate) fn matching_exchange(&self, name: &str) -> Vec<String> {
-        self.matching(|policy| policy.applies_to_exchange(name))
+        self.matching(name, |policy| policy.applies_to_exchange(name))
     }
 
-    fn matching(&self, matches: impl Fn(&Policy) -> bool) -> Vec<String> {
-        self.users.iter().filter(|(_, policy)| matches(policy)).map(|(name, _)| name.clone()).collect()
+    fn matching(&self, name: &str, matches: impl Fn(&Policy) -> bool) -> Vec<String> {
+        let candidates = self.candidates(false, name).into_iter();
+        candidates.filter(|policy| matches(policy)).map(|policy| policy.record.name.clone()).collect()
     }
 
     /// Returns a sentence about the policy that would apply to a queue if it did not conflict with it.
@@ -353,7 +395,7 @@ impl Policies {
     }
 
     /// Returns the policies whose patterns may match a name, ordered by their own names.
-    fn candidates(&self, operator: bool, name: &str) -> Vec<&Policy> {
+    fn candidates(&self, operator: bool, name: &str) -> Vec<&Arc<Policy>> {
         let index = if operator { &self.operator_index } else { &self.user_index };
         index.candidates(name).into_iter().filter_map(|policy| self.by_kind(operator).get(policy)).collect()
     }

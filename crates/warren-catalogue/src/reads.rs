@@ -288,6 +288,18 @@ impl Catalogue {
         self.queue_index.len()
     }
 
+    /// The number of queues on a host.
+    #[must_use]
+    pub fn queue_count_of_host(&self, host: QueueHost) -> usize {
+        self.queue_index.count(host)
+    }
+
+    /// The number of a virtual host's exchanges.
+    #[must_use]
+    pub fn exchange_count(&self, vhost: &str) -> usize {
+        self.vhosts.get(vhost).map_or(0, |vhost| vhost.exchanges.len())
+    }
+
     /// The number of a node's transient queues.
     #[must_use]
     pub fn queue_count_of_node(&self, node: NodeId) -> usize {

@@ -105,7 +105,7 @@ fn restore_vhost(
     for policy in snapshot.policies {
         let policy = Policy::compile(policy)
             .map_err(|_| DecodeError::Field { what: FORMAT_NAME, field: "policies" })?;
-        vhost.policies.insert(policy);
+        Arc::make_mut(&mut vhost.policies).insert(Arc::new(policy));
     }
     snapshot.exchanges.into_iter().for_each(|exchange| vhost.insert_exchange(exchange));
     for queue in snapshot.topology.queues(name, tables) {

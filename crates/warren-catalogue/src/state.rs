@@ -14,6 +14,7 @@ use warren_types::{NodeId, QueueId, ShardId, UnixMillis};
 use crate::access::Grant;
 use crate::access_changes::AccessChanges;
 use crate::placement::QueueIndex;
+use crate::settings_changes::SettingsChanges;
 use crate::source::Source;
 use crate::topic_access::TopicGrants;
 use crate::topology::Vhost;
@@ -30,6 +31,7 @@ pub struct Catalogue {
     /// The revision of the last change that may affect existing queues. It is not stored, so after
     /// a restart all settings count as changed.
     pub(crate) settings_revision: u64,
+    pub(crate) settings_changes: SettingsChanges,
     /// The last queue id that was assigned. Ids are never reused.
     pub(crate) last_queue_id: u64,
     pub(crate) cluster: Option<ClusterRecord>,

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use warren_proto::catalogue::{
@@ -16,7 +17,7 @@ use crate::declarers::Declarers;
 use crate::kinds::default_type;
 use crate::names::{amqp_error, is_hidden, is_internal, is_of_vhost, owning_exchange};
 use crate::paged_map::PagedMap;
-use crate::policy::Policies;
+use crate::policy::{Literals, Policies};
 use crate::queue_names::QueueNames;
 use crate::routing::Router;
 
@@ -49,6 +50,19 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
+    /// Copies the exchange without its routing index.
+    fn without_router(&self) -> Self {
+        Self {
+            record: Arc::clone(&self.record),
+            // The copy must not keep the identity alive.
+            identity: Arc::from(self.record.name.as_str()),
+            alternate: self.alternate.clone(),
+            outgoing: self.outgoing.clone(),
+            router: Router::new(&self.record),
+            own_queue: self.own_queue.clone(),
+        }
+    }
+
     /// Returns the record for a snapshot, which includes the ring of a consistent hash exchange.
     pub(crate) fn stored_record(&self) -> Arc<ExchangeRecord> {
         if let Router::Hash(hash) = &self.router
@@ -96,7 +110,8 @@ pub(crate) struct Vhost {
     hidden: usize,
     /// Number of queues in which the broker keeps its own state.
     internal: usize,
-    pub(crate) policies: Policies,
+    /// Drafts share the policies until they change.
+    pub(crate) policies: Arc<Policies>,
     pub(crate) exchanges: BTreeMap<Arc<str>, Exchange>,
     pub(crate) queues: Queues,
     pub(crate) declarers: Declarers,
@@ -114,46 +129,76 @@ impl Vhost {
         Self { by_name: QueueNames::with_capacity(queues), ..Self::default() }
     }
 
-    /// Copies the virtual host without its two large indexes: the queue names and the routers.
+    /// Copies the virtual host without its two large indexes: the hashed queue names and the routers.
     pub(crate) fn without_indexes(&self) -> Self {
-        let exchanges = self.exchanges.iter().map(|(name, exchange)| {
-            let copy = Exchange {
-                record: Arc::clone(&exchange.record),
-                identity: Arc::clone(name),
-                alternate: exchange.alternate.clone(),
-                outgoing: exchange.outgoing.clone(),
-                router: Router::new(&exchange.record),
-                own_queue: exchange.own_queue.clone(),
-            };
-            (Arc::clone(name), copy)
-        });
+        let exchanges =
+            self.exchanges.iter().map(|(name, exchange)| (Arc::clone(name), exchange.without_router()));
         Self {
             topology_revision: self.topology_revision,
             metadata: self.metadata.clone(),
             limits: self.limits,
             hidden: self.hidden,
             internal: self.internal,
-            policies: self.policies.clone(),
+            policies: Arc::clone(&self.policies),
             exchanges: exchanges.collect(),
             queues: self.queues.clone(),
             declarers: self.declarers.clone(),
             incoming: self.incoming.clone(),
             orphaned_queues: self.orphaned_queues.clone(),
-            by_name: QueueNames::default(),
+            by_name: self.by_name.for_draft(),
         }
     }
 
     /// Copies nothing but the policies.
     pub(crate) fn only_policies(&self) -> Self {
-        Self { policies: self.policies.clone(), ..Self::default() }
+        Self { policies: Arc::clone(&self.policies), ..Self::default() }
     }
 
-    /// Rebuilds the index of queue names.
-    pub(crate) fn index_names(&mut self) {
-        self.by_name = QueueNames::with_capacity(self.queues.len());
-        for spec in self.queues.values().filter(|spec| owning_exchange(&spec.name).is_none()) {
-            self.by_name.insert(Arc::clone(spec));
+    /// Copies the policies, the queues, and the exchanges that the patterns may match.
+    pub(crate) fn for_policy_change(&self, patterns: &[Literals]) -> Self {
+        let copy = |name: Arc<str>| Some((Arc::clone(&name), self.exchanges.get(&name)?.without_router()));
+        Self {
+            exchanges: self.exchanges_under(patterns).into_iter().filter_map(copy).collect(),
+            queues: self.queues.clone(),
+            by_name: self.by_name.for_draft(),
+            ..self.only_policies()
         }
+    }
+
+    /// Returns the queues that the patterns may match, and possibly others, in the order of their declaration.
+    pub(crate) fn queues_under(&self, patterns: &[Literals]) -> Vec<&Arc<QueueSpec>> {
+        // A policy that has moved to another pattern needs two passes. More would make an import quadratic.
+        self.find_queues(patterns, 2 * self.queues.len()).unwrap_or_else(|| self.queues.values().collect())
+    }
+
+    /// Like [`Self::queues_under`], but returns `None` instead of checking more than `visits_max` names.
+    pub(crate) fn find_queues(
+        &self,
+        patterns: &[Literals],
+        visits_max: usize,
+    ) -> Option<Vec<&Arc<QueueSpec>>> {
+        let mut found = Literals::search(
+            patterns,
+            visits_max,
+            |first| self.by_name.starting_at(first),
+            |spec| &spec.name,
+        )?;
+        found.sort_unstable_by_key(|spec| spec.id);
+        found.dedup_by_key(|spec| spec.id);
+        Some(found)
+    }
+
+    fn exchanges_under(&self, patterns: &[Literals]) -> Vec<Arc<str>> {
+        let starting_at = |first| {
+            self.exchanges.range::<str, _>((Bound::Included(first), Bound::Unbounded)).map(|(name, _)| name)
+        };
+        let found = Literals::search(patterns, self.exchanges.len(), starting_at, |name| name);
+        found.unwrap_or_else(|| self.exchanges.keys().collect()).into_iter().cloned().collect()
+    }
+
+    pub(crate) fn has_consistent_names(&self) -> bool {
+        self.by_name
+            .is_consistent(self.queues.values().filter(|spec| owning_exchange(&spec.name).is_none()).count())
     }
 
     pub(crate) fn queue(&self, name: &str) -> Option<&Arc<QueueSpec>> {
@@ -180,10 +225,12 @@ impl Vhost {
         self.exchanges.insert(Arc::from(exchange.record.name.as_str()), exchange);
     }
 
-    /// Recomputes the alternate exchanges after a policy change.
-    pub(crate) fn apply_policies(&mut self) {
-        for exchange in self.exchanges.values_mut() {
-            exchange.alternate = alternate_exchange(&exchange.record, &self.policies);
+    /// Recomputes the alternate exchanges after a change of the policies with these patterns.
+    pub(crate) fn apply_policies(&mut self, patterns: &[Literals]) {
+        for name in self.exchanges_under(patterns) {
+            if let Some(exchange) = self.exchanges.get_mut(&name) {
+                exchange.alternate = alternate_exchange(&exchange.record, &self.policies);
+            }
         }
     }
 
@@ -258,7 +305,7 @@ impl Vhost {
     /// Adds a queue, or replaces the record of an existing queue and keeps its bindings.
     pub(crate) fn put_queue(&mut self, spec: Arc<QueueSpec>) {
         match self.queues.insert(spec.id, Arc::clone(&spec)) {
-            Some(replaced) => self.by_name.remove(&replaced.name),
+            Some(replaced) => self.by_name.remove(&replaced),
             None => {
                 self.hidden += usize::from(is_hidden(&spec.name));
                 self.internal += usize::from(is_internal(&spec.name));
@@ -316,7 +363,7 @@ impl Vhost {
         }
         match owning_exchange(&spec.name).and_then(|exchange| self.exchanges.get_mut(exchange)) {
             Some(exchange) => exchange.own_queue = None,
-            None => self.by_name.remove(&spec.name),
+            None => self.by_name.remove(&spec),
         }
         let lost = self.detach(Target::Queue(queue));
         self.on_bindings_lost(lost);

@@ -84,6 +84,12 @@ pub trait QueueDirectory {
     /// catalogue changes only declare new queues, and do not affect it.
     fn settings_revision(&self) -> u64;
 
+    /// Returns the only queues, of any host, whose settings may have changed since an earlier settings revision. They are
+    /// few enough for one step. If the result is `None`, any queue may have new settings or a new host.
+    fn settings_changed_since(&self, _settings_revision: u64) -> Option<Vec<QueueId>> {
+        None
+    }
+
     /// Returns the host's first `limit` queues with an id above `after`, in ascending order, each with its `x-expires`.
     fn leases(&self, host: QueueHost, after: QueueId, limit: usize) -> Vec<(QueueId, Option<u64>)>;
 }

@@ -37,11 +37,12 @@ impl<'a> PendingChange<'a> {
         let changed_policies = changed_policies(catalogue, command);
         let kinds: BTreeSet<_> =
             changed_policies.iter().map(|&(vhost, operator, _)| (vhost, operator)).collect();
+        let queues = catalogue.queues_under_changed_policies(command);
         let policies = kinds.into_iter().flat_map(|(vhost, operator)| {
-            let with_policy = move |spec: &Arc<QueueSpec>| {
+            let with_policy = move |spec: &&Arc<QueueSpec>| {
                 (Arc::clone(spec), operator, policy_of(catalogue, spec, operator).map(str::to_owned))
             };
-            catalogue.queues(vhost).map(with_policy)
+            queues.iter().filter(move |spec| *spec.vhost == *vhost).map(with_policy)
         });
         Self {
             command,
@@ -91,10 +92,7 @@ impl<'a> PendingChange<'a> {
                 return None;
             }
             // The queue may still have a policy of the other kind.
-            let find = |operator| {
-                let name = policy_of(catalogue, spec, operator)?;
-                catalogue.policies(vhost, operator).find(|policy| policy.name == name)
-            };
+            let find = |operator| catalogue.policy(vhost, operator, policy_of(catalogue, spec, operator)?);
             match find(operator).or_else(|| find(!operator)) {
                 Some(policy) => Some(with_policy(queue_event("queue.policy.updated", spec)?, policy)),
                 None => queue_event("queue.policy.cleared", spec),

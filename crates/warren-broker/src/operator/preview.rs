@@ -60,14 +60,14 @@ impl Operator {
             let comparison = warren_raft::blocking(move || {
                 // The thread keeps the permit even if the caller gives up.
                 let _permit = permit;
-                compare(&broker, commands).map(|preview| (preview.hosts_at_risk(), preview))
+                compare(&broker, commands).map(|preview| (preview.queues_at_risk(), preview))
             });
-            let (hosts, preview) = comparison.await.map_err(|_| stopping())??;
+            let (queues, preview) = comparison.await.map_err(|_| stopping())??;
             let now = clock::now();
             let histories = preview.histories_at_risk().take(HISTORIES_MAX);
             let histories = histories.map(|(queue, ttl_ms)| (Arc::clone(queue), ttl_ms)).collect();
             let (counts, histories) =
-                tokio::join!(self.counts(&hosts, timeout), self.summaries(histories, now));
+                tokio::join!(self.counts_of(&queues, timeout), self.summaries(histories, now));
             let effects = warren_raft::blocking(move || {
                 let losses = preview.losses(&Backlogs { now, counts, histories });
                 Effects { preview, losses }

@@ -240,9 +240,10 @@ impl CatalogueReader {
         let since = since.filter(|since| period.is_some() && since.period == period);
         // Everything that is read below is at least as new as this revision.
         let revision = handle.current_revision();
-        let (settings_revision, next_queue) = {
+        let (settings_revision, next_queue, only_policies_changed) = {
             let catalogue = handle.read();
-            (catalogue.settings_revision(), catalogue.next_queue_id())
+            let changed = since.and_then(|since| catalogue.settings_changed_since(since.settings_revision));
+            (catalogue.settings_revision(), catalogue.next_queue_id(), changed.is_some())
         };
         // Deletions are read after `next_queue`, so a recreated queue is never added before its predecessor is
         // removed.
@@ -252,10 +253,11 @@ impl CatalogueReader {
             (QueueCursor { deletions: handle.deletion_count(), ..QueueCursor::default() }, Vec::new())
         });
         let deletions = since.deletions + removed.len() as u64;
+        let may_have_changed = settings_revision != since.settings_revision && !only_policies_changed;
         let mut added = Vec::new();
         for host in self.hosts() {
             // Only transient queues move to another host.
-            if matches!(host, QueueHost::Node(..)) && settings_revision != since.settings_revision {
+            if matches!(host, QueueHost::Node(..)) && may_have_changed {
                 let specs = self.queues_of_host(host, QueueId(0), next_queue);
                 removed.extend(specs.iter().map(|spec| spec.id));
                 added.extend(specs);
@@ -263,7 +265,7 @@ impl CatalogueReader {
                 added.extend(self.queues_of_host(host, since.next_queue, next_queue));
             }
         }
-        if settings_revision != since.settings_revision {
+        if may_have_changed {
             // An alteration changes a queue's type and arguments. Transient queues have been replaced above.
             let altered = Vec::from_iter(handle.read().altered_queues().filter(|id| *id < since.next_queue));
             let specs = altered.into_iter().filter_map(|id| self.spec_by_id(id));

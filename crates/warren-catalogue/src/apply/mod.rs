@@ -39,6 +39,8 @@ struct Effect {
     deleted_queues: Vec<QueueId>,
     /// The virtual hosts whose exchanges, queues or bindings the command changed.
     changed_vhosts: BTreeSet<Arc<str>>,
+    /// The only queues whose settings may have changed, if they are known.
+    reconfigured_queues: Option<Vec<QueueId>>,
 }
 
 impl Effect {
@@ -68,7 +70,7 @@ impl Effect {
 }
 
 /// Whether the command leaves the settings and hosts of existing queues unchanged. After any other
-/// command, leaders check the settings of all their queues.
+/// command, leaders check the settings of all queues that it may have affected.
 fn preserves_queue_settings(command: &Command) -> bool {
     if let Command::SetParameter(ParameterRecord { component, .. })
     | Command::ClearParameter { component, .. } = command
@@ -146,8 +148,9 @@ impl Catalogue {
             }
             Command::Bind(binding) => self.bind(binding),
             Command::Unbind(binding) => self.unbind(binding),
-            Command::SetPolicy(_) | Command::SetPolicies(_) => self.set_policies(command.policies()),
-            Command::ClearPolicy { vhost, name, operator } => Ok(self.clear_policy(vhost, name, *operator)),
+            Command::SetPolicy(_) | Command::SetPolicies(_) | Command::ClearPolicy { .. } => {
+                self.change_policies(command)
+            }
             Command::SetVhostMetadata { vhost, metadata } => self.set_vhost_metadata(vhost, metadata),
             Command::SetVhostLimits { vhost, limits } => self.set_vhost_limits(vhost, *limits),
             Command::SetUserLimits { user, limits } => self.set_user_limits(user, *limits),
@@ -171,7 +174,8 @@ impl Catalogue {
             self.revision = self.revision.saturating_add(1);
             self.access_changes.record(command, self.revision);
             if !preserves_queue_settings(command) {
-                self.settings_revision = self.revision;
+                let before = std::mem::replace(&mut self.settings_revision, self.revision);
+                self.settings_changes.record(before, self.revision, effect.reconfigured_queues.take());
             }
         }
         for vhost in &effect.changed_vhosts {

@@ -1,6 +1,7 @@
 //! Applies the commands that set and clear policies.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use warren_proto::catalogue::{Command, PolicyRecord};
 use warren_types::AmqpError;
@@ -11,7 +12,23 @@ use crate::policy::Policy;
 use crate::state::Catalogue;
 
 impl Catalogue {
-    pub(super) fn set_policies(&mut self, records: &[PolicyRecord]) -> Result<Effect, AmqpError> {
+    /// Applies a command that sets or clears policies.
+    pub(super) fn change_policies(&mut self, command: &Command) -> Result<Effect, AmqpError> {
+        let changed = self.changed_patterns(std::slice::from_ref(command)).unwrap_or_default();
+        let effect = if let Command::ClearPolicy { vhost, name, operator } = command {
+            self.clear_policy(vhost, name, *operator)
+        } else {
+            self.set_policies(command.policies())?
+        };
+        for (vhost, patterns) in &changed {
+            if let Some(vhost) = self.vhosts.get_mut(*vhost) {
+                vhost.apply_policies(patterns);
+            }
+        }
+        Ok(Effect { reconfigured_queues: self.few_queues_under(&changed), ..effect })
+    }
+
+    fn set_policies(&mut self, records: &[PolicyRecord]) -> Result<Effect, AmqpError> {
         let (mut effect, mut changed) = (Effect::unchanged(), Vec::new());
         for record in records {
             self.check_nodes_support_policy(record)?;
@@ -26,12 +43,7 @@ impl Catalogue {
         }
         for (vhost, policy) in changed {
             if let Some(vhost) = self.vhosts.get_mut(vhost) {
-                vhost.policies.insert(policy);
-            }
-        }
-        for vhost in &effect.changed_vhosts {
-            if let Some(vhost) = self.vhosts.get_mut(vhost) {
-                vhost.apply_policies();
+                Arc::make_mut(&mut vhost.policies).insert(Arc::new(policy));
             }
         }
         Ok(effect)
@@ -40,15 +52,15 @@ impl Catalogue {
     /// Returns the stored policy that a record would replace.
     #[must_use]
     pub fn policy_replaced_by(&self, record: &PolicyRecord) -> Option<&PolicyRecord> {
-        self.vhosts.get(record.vhost.as_str())?.policies.get(record.operator, &record.name)
+        self.policy(&record.vhost, record.operator, &record.name)
     }
 
-    pub(super) fn clear_policy(&mut self, vhost: &str, name: &str, operator: bool) -> Effect {
+    fn clear_policy(&mut self, vhost: &str, name: &str, operator: bool) -> Effect {
         let Some(state) = self.vhosts.get_mut(vhost) else { return Effect::unchanged() };
-        if !state.policies.remove(operator, name) {
+        if state.policies.get(operator, name).is_none() {
             return Effect::unchanged();
         }
-        state.apply_policies();
+        Arc::make_mut(&mut state.policies).remove(operator, name);
         Effect::changed().with_topology_change(vhost)
     }
 }

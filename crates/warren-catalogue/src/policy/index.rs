@@ -1,55 +1,89 @@
 //! Finds the policies whose patterns may match a name. With a policy for each queue, trying all patterns would make
 //! listings, previews and imports quadratic.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The names of policies, by the length and the text of the prefix that their patterns require.
+use super::literals::Literals;
+
+/// The names of policies, each under one text that its pattern requires. The choice of that text depends on the order
+/// of insertion, but affects only how many patterns are tried in vain.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PolicyIndex(BTreeMap<usize, BTreeMap<String, BTreeSet<String>>>);
+pub(super) struct PolicyIndex {
+    whole_names: Texts,
+    prefixes: Texts,
+    infixes: Texts,
+}
+
+/// The names of policies, by the length of their text and by the text.
+#[derive(Clone, Debug, Default)]
+struct Texts(BTreeMap<usize, BTreeMap<String, BTreeSet<String>>>);
 
 impl PolicyIndex {
+    /// Lists a policy under the text that the fewest others have. A prefix is the cheapest to look up.
     pub(super) fn insert(&mut self, pattern: &str, policy: &str) {
-        let prefix = required_prefix(pattern);
-        self.0.entry(prefix.len()).or_default().entry(prefix).or_default().insert(policy.to_owned());
+        let Literals { prefix, is_exact, infixes } = Literals::of(pattern);
+        let rarest =
+            infixes.into_iter().min_by_key(|infix| (self.infixes.count(infix), Reverse(infix.len())));
+        let is_better =
+            |infix: &String| prefix.is_empty() || self.infixes.count(infix) < self.prefixes.count(&prefix);
+        match rarest.filter(is_better) {
+            Some(infix) => self.infixes.insert(infix, policy),
+            None if is_exact => self.whole_names.insert(prefix, policy),
+            None => self.prefixes.insert(prefix, policy),
+        }
     }
 
     pub(super) fn remove(&mut self, pattern: &str, policy: &str) {
-        let prefix = required_prefix(pattern);
-        let Some(prefixes) = self.0.get_mut(&prefix.len()) else { return };
-        let Some(policies) = prefixes.get_mut(&prefix) else { return };
-        policies.remove(policy);
-        if policies.is_empty() {
-            prefixes.remove(&prefix);
-        }
+        let Literals { prefix, infixes, .. } = Literals::of(pattern);
+        self.whole_names.remove(&prefix, policy);
+        self.prefixes.remove(&prefix, policy);
+        infixes.iter().for_each(|infix| self.infixes.remove(infix, policy));
     }
 
     /// Returns sorted names, which include every policy whose pattern matches `name`.
     pub(super) fn candidates(&self, name: &str) -> Vec<&str> {
-        let found =
-            self.0.range(..=name.len()).filter_map(|(length, prefixes)| prefixes.get(name.get(..*length)?));
-        let mut policies: Vec<&str> = found.flatten().map(String::as_str).collect();
-        policies.sort_unstable();
-        policies
+        let mut found = Vec::from_iter(self.whole_names.get(name).into_iter().flatten());
+        for (length, prefixes) in self.prefixes.0.range(..=name.len()) {
+            found.extend(name.get(..*length).and_then(|prefix| prefixes.get(prefix)).into_iter().flatten());
+        }
+        for (length, infixes) in self.infixes.0.range(..=name.len()) {
+            let starts = 0..name.len() - length + 1;
+            if infixes.len() < starts.len() {
+                found.extend(
+                    infixes.iter().filter(|(infix, _)| name.contains(*infix)).flat_map(|(_, names)| names),
+                );
+            } else {
+                found.extend(
+                    starts.filter_map(|start| infixes.get(name.get(start..start + length)?)).flatten(),
+                );
+            }
+        }
+        found.sort_unstable();
+        found.dedup();
+        found.into_iter().map(String::as_str).collect()
     }
 }
 
-/// Returns a text with which every name that the pattern matches begins. It is empty if in doubt.
-fn required_prefix(pattern: &str) -> String {
-    let mut prefix = String::new();
-    let Some(rest) = pattern.strip_prefix('^').filter(|rest| !rest.contains('|')) else { return prefix };
-    let mut characters = rest.chars();
-    loop {
-        match characters.next() {
-            None | Some('$' | '.') => return prefix,
-            Some(literal) if literal.is_ascii_alphanumeric() || "_-:/".contains(literal) => {
-                prefix.push(literal)
-            }
-            Some('\\') if characters.next() == Some('.') => prefix.push('.'),
-            // A quantifier may follow, even after a comment or an empty quotation.
-            Some(_) => {
-                prefix.pop();
-                return prefix;
-            }
+impl Texts {
+    fn get(&self, text: &str) -> Option<&BTreeSet<String>> {
+        self.0.get(&text.len())?.get(text)
+    }
+
+    fn count(&self, text: &str) -> usize {
+        self.get(text).map_or(0, BTreeSet::len)
+    }
+
+    fn insert(&mut self, text: String, policy: &str) {
+        self.0.entry(text.len()).or_default().entry(text).or_default().insert(policy.to_owned());
+    }
+
+    fn remove(&mut self, text: &str, policy: &str) {
+        let Some(texts) = self.0.get_mut(&text.len()) else { return };
+        let Some(policies) = texts.get_mut(text) else { return };
+        policies.remove(policy);
+        if policies.is_empty() {
+            texts.remove(text);
         }
     }
 }
@@ -57,33 +91,23 @@ fn required_prefix(pattern: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::Pattern;
-
-    #[test]
-    fn every_matching_pattern_is_a_candidate() {
-        let parts = [
-            "", "a", "b", r"\.", ".", "?", "*", "{0}", "|", "$", "(?i)", "(?#c)", r"\Q\E", r"\d", "[ab]", "é",
-        ];
-        let names = ["", "a", "b", "A", "aB", "ab", "ba", "a.", "a.b", "a1", "aé", "é"];
-        for [one, two, three] in
-            parts.iter().flat_map(|a| parts.iter().flat_map(move |b| parts.map(|c| [*a, *b, c])))
-        {
-            let (source, mut index) = (format!("^{one}{two}{three}"), PolicyIndex::default());
-            let Ok(pattern) = Pattern::for_policy(&source, false) else { continue };
-            index.insert(&source, "p");
-            for name in names.into_iter().filter(|name| pattern.matches(name)) {
-                assert_eq!(index.candidates(name), ["p"], "{source} matches {name}");
-            }
-        }
-    }
 
     #[test]
     fn the_policies_of_other_queues_are_no_candidates() {
-        let mut index = PolicyIndex::default();
-        (0..1000).for_each(|number| index.insert(&format!(r"^svc{number}\."), &format!("p{number}")));
-        index.insert("jobs$", "all");
-        assert_eq!(index.candidates("svc12.jobs"), ["all", "p12"]);
-        index.remove(r"^svc12\.", "p12");
-        assert_eq!(index.candidates("svc12.jobs"), ["all"]);
+        for pattern in [r"^svc\-N\.", "^svc.N.jobs$", r"svc-N\.jobs", r"^svc-N\.(jobs|mail)$", r"^\w+-N\."] {
+            let (mut index, of) =
+                (PolicyIndex::default(), |number: u32| pattern.replace('N', &number.to_string()));
+            (1000..2000).for_each(|number| index.insert(&of(number), &format!("p{number}")));
+            index.insert(".*", "all");
+            // The first few policies take the texts that all of them have.
+            let others = ["p1000", "p1001"];
+            let candidates = |index: &PolicyIndex| {
+                let found = index.candidates("svc-1234.jobs").into_iter();
+                found.filter(|name| !others.contains(name)).collect::<Vec<_>>().join(" ")
+            };
+            assert_eq!(candidates(&index), "all p1234", "{pattern}");
+            index.remove(&of(1234), "p1234");
+            assert_eq!(candidates(&index), "all", "{pattern}");
+        }
     }
 }

@@ -8,7 +8,7 @@ use warren_types::{FieldTable, QueueSpec};
 
 use crate::effective_policy::may_keep_history;
 use crate::names::{is_hidden, is_internal};
-use crate::policy::Policy;
+use crate::policy::{Policies, Policy};
 use crate::state::Catalogue;
 
 /// What happens to a queue.
@@ -37,16 +37,19 @@ pub(super) struct Candidate<'a> {
 pub(super) struct Candidates<'a> {
     pub(super) vhost: &'a Arc<str>,
     pub(super) classes: Vec<Vec<Candidate<'a>>>,
-    /// The old and the new versions of the policies that differ.
-    changed: Vec<&'a Policy>,
+    /// The policies that are new, changed or deleted.
+    changed: BTreeSet<PolicyName<'a>>,
 }
+
+/// Whether a policy is an operator policy, and its name.
+type PolicyName<'a> = (bool, &'a str);
 
 /// Everything that a queue's settings depend on, before and after the change.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Class {
     action: Action,
-    /// The indexes of the policies whose pattern matches.
-    matches: Vec<usize>,
+    /// The versions of policies whose pattern matches.
+    matches: Vec<*const Policy>,
     is_internal: bool,
     records: [Option<Record>; 2],
 }
@@ -85,12 +88,9 @@ impl<'a> Candidates<'a> {
         has_same_features: bool,
         queues: impl Iterator<Item = Candidate<'a>>,
     ) -> Self {
-        let is_in = |catalogue: &Catalogue, policy: &Policy| {
-            catalogue.policy_replaced_by(&policy.record) == Some(&policy.record)
-        };
-        let (kept, mut changed): (Vec<_>, Vec<_>) =
-            policies(after, vhost).partition(|policy| is_in(before, policy));
-        changed.extend(policies(before, vhost).filter(|policy| !is_in(after, policy)));
+        let versions =
+            [before, after].map(|catalogue| catalogue.vhosts.get(vhost).map(|vhost| &*vhost.policies));
+        let changed = changed_policies(versions);
         let mut classes = BTreeMap::<Class, Vec<Candidate<'a>>>::new();
         for candidate in queues.filter(|candidate| !is_hidden(&candidate.queue.name)) {
             let name = &candidate.queue.name;
@@ -103,12 +103,18 @@ impl<'a> Candidates<'a> {
             });
             let [old, new] = &records;
             let is_untouched = has_same_features && candidate.action != Action::Delete && old == new;
-            if is_untouched && !changed.iter().any(|policy| policy.matches_name(name)) {
+            if is_untouched && changed.is_empty() {
                 continue;
             }
-            let all = changed.iter().chain(&kept).enumerate();
-            let matches =
-                all.filter(|(_, policy)| policy.matches_name(name)).map(|(index, _)| index).collect();
+            let mut policies =
+                Vec::from_iter(versions.into_iter().flatten().flat_map(|all| all.all_candidates(name)));
+            let is_changed_match =
+                |policy: &&Arc<Policy>| changed.contains(&name_of(policy)) && policy.matches_name(name);
+            if is_untouched && !policies.iter().any(is_changed_match) {
+                continue;
+            }
+            policies.retain(|policy| policy.matches_name(name));
+            let matches = policies.into_iter().map(Arc::as_ptr).collect();
             let class = Class { action: candidate.action, matches, is_internal: is_internal(name), records };
             classes.entry(class).or_default().push(candidate);
         }
@@ -117,7 +123,7 @@ impl<'a> Candidates<'a> {
 
     /// Returns whether a policy is new, changed or deleted.
     pub(super) fn has_changed(&self, operator: bool, name: &str) -> bool {
-        self.changed.iter().any(|policy| policy.record.operator == operator && policy.record.name == name)
+        self.changed.contains(&(operator, name))
     }
 }
 
@@ -135,8 +141,22 @@ fn live_queues<'a>(
     old.chain(new.map(|queue| Candidate { action: Action::Create, queue, before: None, after: Some(queue) }))
 }
 
-fn policies<'a>(catalogue: &'a Catalogue, vhost: &str) -> impl Iterator<Item = &'a Policy> + use<'a> {
-    let vhost = catalogue.vhosts.get(vhost).into_iter();
-    vhost
-        .flat_map(|vhost| vhost.policies.by_kind(false).values().chain(vhost.policies.by_kind(true).values()))
+/// Returns the policies in which two versions of a virtual host differ.
+fn changed_policies(versions: [Option<&Policies>; 2]) -> BTreeSet<PolicyName<'_>> {
+    let [old, new] = versions;
+    if old.map(std::ptr::from_ref) == new.map(std::ptr::from_ref) {
+        return BTreeSet::new();
+    }
+    let differs = |(operator, name): &PolicyName<'_>| {
+        old.and_then(|old| old.get(*operator, name)) != new.and_then(|new| new.get(*operator, name))
+    };
+    let all = versions
+        .into_iter()
+        .flatten()
+        .flat_map(|all| all.by_kind(false).values().chain(all.by_kind(true).values()));
+    all.map(|policy| name_of(policy)).filter(differs).collect()
+}
+
+fn name_of(policy: &Policy) -> PolicyName<'_> {
+    (policy.record.operator, &policy.record.name)
 }

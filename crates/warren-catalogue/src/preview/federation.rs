@@ -39,7 +39,10 @@ pub(super) fn lost_federations(before: &Catalogue, after: &Catalogue) -> Vec<Los
     };
     let mut lost = Vec::new();
     for (vhost, old) in &before.vhosts {
-        let Some(new) = after.vhosts.get(vhost) else { continue };
+        let Some(new) = after.vhosts.get(vhost).filter(|new| !Arc::ptr_eq(&old.policies, &new.policies))
+        else {
+            continue;
+        };
         let mut records = old.policies.by_kind(false).keys().filter_map(|name| old.policies.get(false, name));
         // Most virtual hosts have no such policy, and matching all of their exchanges is expensive.
         if !records.any(|record| FEDERATION_KEYS.into_iter().any(|key| record.definition.contains_key(key))) {

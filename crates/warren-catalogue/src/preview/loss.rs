@@ -43,15 +43,13 @@ pub fn expired_entries_request(queue: QueueId, ttl_ms: u64, now: UnixMillis) -> 
 }
 
 impl Preview {
-    /// Returns the hosts whose counts [`Self::losses`] needs.
+    /// Returns the queues whose counts [`Self::losses`] needs, each with its host.
     #[must_use]
-    pub fn hosts_at_risk(&self) -> Vec<QueueHost> {
+    pub fn queues_at_risk(&self) -> Vec<(QueueHost, QueueId)> {
         let groups = self.changes.iter();
         let groups = groups
             .filter(|group| group.change.risks.iter().any(|risk| !matches!(risk, Risk::History { .. })));
-        let hosts: BTreeSet<QueueHost> =
-            groups.flat_map(|group| &group.queues).map(|queue| queue.host).collect();
-        hosts.into_iter().collect()
+        groups.flat_map(|group| &group.queues).map(|queue| (queue.host, queue.id)).collect()
     }
 
     /// Returns the queues whose histories [`Self::losses`] needs, each with its new TTL. Those that were recording come

@@ -65,7 +65,8 @@ impl Preview {
     /// Compares the effective settings of all queues. `after` should be a copy of `before` that has applied some
     /// commands, because the records that the two share need no comparison.
     ///
-    /// Cost: each queue's name is matched against the changed policies, and if one matches, against the others too.
+    /// Cost: each queue's name is matched against the changed policies that may match it, and if one does, against the
+    /// others that may.
     #[must_use]
     pub fn between(before: &Catalogue, after: &Catalogue, defaults: NodeDefaults) -> Self {
         let mut preview = Self {

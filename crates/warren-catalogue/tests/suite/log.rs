@@ -315,9 +315,10 @@ proptest! {
         for command in &log {
             let (revision, before) = (catalogue.settings_revision(), settings(&catalogue));
             drop(catalogue.apply(command));
-            if catalogue.settings_revision() == revision {
+            let is_same = catalogue.settings_revision() == revision;
+            if let Some(changed) = is_same.then(Vec::new).or_else(|| catalogue.settings_changed_since(revision)) {
                 let now = settings(&catalogue);
-                let kept = before.iter().filter(|(id, _)| now.contains_key(id));
+                let kept = before.iter().filter(|(id, _)| now.contains_key(id) && !changed.contains(id));
                 for (id, was) in kept {
                     prop_assert_eq!(now.get(id), Some(was), "{:?}", command);
                 }

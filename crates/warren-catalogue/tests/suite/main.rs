@@ -17,6 +17,7 @@ mod naive;
 mod new_queue;
 mod new_shards;
 mod policies;
+mod policy_model;
 mod preconditions;
 mod preview;
 mod recent_history;

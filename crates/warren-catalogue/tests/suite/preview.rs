@@ -352,7 +352,9 @@ fn losses(catalogue: &Catalogue, command: Command, is_known: bool) -> Vec<Option
         HistorySummary { messages: 10, bytes: 1000, removals: vec![expired], ..HistorySummary::default() };
     let histories =
         preview.histories_at_risk().filter(|_| is_known).map(|(queue, _)| (queue.id, history.clone()));
-    let counts = preview.hosts_at_risk().into_iter().filter(|_| is_known).map(counts).collect();
+    let hosts =
+        std::collections::BTreeSet::from_iter(preview.queues_at_risk().into_iter().map(|(host, _)| host));
+    let counts = hosts.into_iter().filter(|_| is_known).map(counts).collect();
     let backlogs = Backlogs { now: NOW, counts, histories: histories.collect() };
     preview.losses(&backlogs).iter().map(|loss| loss.count).collect()
 }

@@ -1,8 +1,8 @@
 //! Keeps the queues' settings in line with the catalogue.
 //!
-//! A declaration costs one lookup. Only a leader change or a change that may affect existing queues, such as a policy,
-//! starts a scan of all of the host's queues. The scan runs in small steps, so that it never stalls the host, and a
-//! queue that is used in the meantime gets its new settings immediately.
+//! A declaration costs one lookup, and so does each queue of a narrow policy. Only a leader change or a change that may
+//! affect many queues starts a scan of all of the host's queues. The scan runs in small steps, so that it never stalls
+//! the host, and a queue that is used in the meantime gets its new settings immediately.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -138,8 +138,7 @@ impl HostLeader {
             && self.catalogue.refreshed_settings_revision != settings_revision
         {
             // A running scan is never restarted, because frequent changes would keep it from reaching the last queues.
-            self.catalogue.scan =
-                Some(Scan { after: QueueId(0), up_to: self.catalogue.refreshed_to, settings_revision });
+            self.follow_settings(now, directory);
         }
         self.catalogue.refreshed_to = self.refresh_step(now, directory, self.catalogue.refreshed_to, newest);
         if let Some(scan) = self.catalogue.scan {
@@ -161,6 +160,20 @@ impl HostLeader {
         }
         self.catalogue.next_refresh = (!is_current || self.catalogue.scan.is_some())
             .then_some(UnixMillis(now.0.saturating_add(STEP_INTERVAL_MS)));
+    }
+
+    /// Refreshes the queues whose settings may have changed, or starts a scan if the catalogue cannot name them.
+    fn follow_settings(&mut self, now: UnixMillis, directory: &dyn QueueDirectory) {
+        let (up_to, settings_revision) = (self.catalogue.refreshed_to, directory.settings_revision());
+        let Some(changed) = directory.settings_changed_since(self.catalogue.refreshed_settings_revision)
+        else {
+            self.catalogue.scan = Some(Scan { after: QueueId(0), up_to, settings_revision });
+            return;
+        };
+        for id in changed.into_iter().filter(|id| *id <= up_to) {
+            self.refresh_step(now, directory, QueueId(id.0.saturating_sub(1)), id);
+        }
+        self.catalogue.refreshed_settings_revision = settings_revision;
     }
 
     /// Applies changed settings to a queue.
@@ -253,7 +266,8 @@ impl HostLeader {
             return up_to;
         }
         let range = (Bound::Excluded(after), Bound::Included(up_to));
-        let declared = directory.leases(self.config.host, after, QUEUES_PER_STEP);
+        let limit = usize::try_from(up_to.0 - after.0).unwrap_or(usize::MAX).min(QUEUES_PER_STEP);
+        let declared = directory.leases(self.config.host, after, limit);
         let in_use: Vec<QueueId> =
             self.queues.range(range).map(|(id, _)| *id).take(QUEUES_PER_STEP).collect();
         let idle: Vec<QueueId> = self.idle.ids(range).take(QUEUES_PER_STEP).collect();

@@ -86,6 +86,22 @@ fn ticks_and_declarations_do_not_visit_quiet_queues() {
 }
 
 #[test]
+fn a_narrow_policy_visits_only_its_queues() {
+    let mut harness = used_once(QUEUES);
+    finish_scan(&mut harness);
+    harness.wait(10_000);
+    let limit = Arc::new(QueueSettings { max_length: Some(0), ..QueueSettings::default() });
+    let directory = &mut harness.directory;
+    directory.settings.insert(QueueId(700), limit);
+    directory.reconfigured = Some(vec![QueueId(700)]);
+    directory.revision += 1;
+    directory.settings_revision = directory.revision;
+    let lookups = finish_scan(&mut harness);
+    assert!(lookups < 10, "{lookups} lookups");
+    assert_eq!([699, 700].map(|id| harness.store.live(QueueId(id)).len()), [1, 0]);
+}
+
+#[test]
 fn an_idle_queue_keeps_its_positions_and_counters() {
     let mut harness = used_once(1);
     assert_eq!(harness.get(1), Some((Some("a".into()), 0)));

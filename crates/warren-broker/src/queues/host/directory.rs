@@ -1,6 +1,5 @@
 //! Answers the state machine's questions about queues from the catalogue.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use warren_catalogue::{Catalogue, holding_exchange, is_hidden, is_internal, is_stream};
@@ -17,11 +16,6 @@ impl Directory<'_> {
     /// Returns the queue's effective settings, from its arguments and policies.
     fn effective(&self, spec: &QueueSpec) -> QueueSettings {
         self.0.queue_settings(spec)
-    }
-
-    fn has_expiry_policy(&self, vhost: &str) -> bool {
-        let mut policies = self.0.policies(vhost, false).chain(self.0.policies(vhost, true));
-        policies.any(|policy| policy.definition.contains_key("expires"))
     }
 }
 
@@ -97,14 +91,17 @@ impl QueueDirectory for Directory<'_> {
         self.0.settings_revision()
     }
 
+    fn settings_changed_since(&self, settings_revision: u64) -> Option<Vec<QueueId>> {
+        self.0.settings_changed_since(settings_revision)
+    }
+
     fn leases(&self, host: QueueHost, after: QueueId, limit: usize) -> Vec<(QueueId, Option<u64>)> {
-        let mut vhosts: HashMap<&str, bool> = HashMap::new();
         let queues = self.0.queues_of_host_after(host, after).take(limit);
         queues
             .map(|spec| {
-                // Computing a queue's settings matches every policy, so skip it if nothing can set an expiry.
-                let may_expire = spec.arguments.contains_key("x-expires")
-                    || *vhosts.entry(&spec.vhost).or_insert_with(|| self.has_expiry_policy(&spec.vhost));
+                // Computing a queue's settings is slow, so skip it if nothing can set an expiry.
+                let may_expire =
+                    spec.arguments.contains_key("x-expires") || self.0.has_expiry_policy(&spec.vhost);
                 (spec.id, may_expire.then(|| self.effective(spec).expires_ms).flatten())
             })
             .collect()

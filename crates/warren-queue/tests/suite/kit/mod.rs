@@ -33,6 +33,8 @@ pub struct Directory {
     pub revision: u64,
     /// The value that `QueueDirectory::settings_revision` returns.
     pub settings_revision: u64,
+    /// The value that `QueueDirectory::settings_changed_since` returns.
+    pub reconfigured: Option<Vec<QueueId>>,
     /// The number of times that the leader has looked a queue up.
     pub lookups: Cell<usize>,
     /// The number of times that the leader has measured a queue for its virtual host.
@@ -116,6 +118,10 @@ impl QueueDirectory for Directory {
 
     fn settings_revision(&self) -> u64 {
         self.settings_revision
+    }
+
+    fn settings_changed_since(&self, _: u64) -> Option<Vec<QueueId>> {
+        self.reconfigured.clone()
     }
 
     fn leases(&self, _: QueueHost, after: QueueId, limit: usize) -> Vec<(QueueId, Option<u64>)> {
