@@ -6,6 +6,7 @@ use std::fmt::Display;
 use serde_json::Value;
 
 use super::list::{ListQuery, PagePosition, compare, sort_value};
+use super::name_filter::NameFilter;
 use super::order::{SortKey, Window};
 use crate::error::ApiError;
 
@@ -26,12 +27,17 @@ pub(crate) trait Listing: Send {
 impl ListQuery {
     /// Returns the indices of the items to send, in order, and the position of the page. Items are converted to
     /// JSON only for `search`, or for a sort field that has no [`SortKey`].
-    fn select(&self, listing: &dyn Listing) -> Result<(Vec<usize>, Option<PagePosition>), ApiError> {
+    pub(crate) fn select(
+        &self,
+        listing: &dyn Listing,
+    ) -> Result<(Vec<usize>, Option<PagePosition>), ApiError> {
         let mut matching: Vec<usize> = (0..listing.count()).collect();
         if self.page.is_some() {
-            let mut matcher = self.name.matcher()?;
-            matching.retain(|index| matcher.matches(listing.name(*index)));
-            matcher.finish()?;
+            if !matches!(self.name, NameFilter::All) {
+                let mut matcher = self.name.matcher()?;
+                matching.retain(|index| matcher.matches(listing.name(*index)));
+                matcher.finish()?;
+            }
             if self.search.is_some() {
                 matching.retain(|index| listing.item(*index).is_some_and(|item| self.matches_search(&item)));
             }

@@ -159,6 +159,14 @@ impl Directory {
         chunks.flat_map(|(index, chunk)| chunk.entries(index))
     }
 
+    /// Appends the positions of [`Self::queues`], without reading them.
+    pub(crate) fn add_positions(&self, vhost: &str, positions: &mut Vec<Position>) {
+        for index in self.vhosts.get(vhost).map_or(0..0, |queues| queues.chunks.clone()) {
+            let rows = self.chunks.get(index).map_or(0, |chunk| chunk.rows.len() as u32);
+            positions.extend((0..rows).map(|row| Position { chunk: index as u32, row }));
+        }
+    }
+
     /// Returns the queues of a virtual host that are in `ids` or are streams, and possibly others. `ids` must be sorted.
     /// With few ids, most rows are not read.
     pub(crate) fn candidates<'a>(

@@ -15,6 +15,8 @@ use super::stream_consumers::{count_by_stream, stream_activity};
 pub(crate) struct QueueResponses {
     reader: Arc<CatalogueReader>,
     responses: Vec<(QueueHost, Vec<Counts>)>,
+    /// The only queues whose counts were requested, in order; `None` for all queues of the hosts.
+    requested: Option<Vec<QueueId>>,
     stream_consumers: HashMap<QueueId, u32>,
 }
 
@@ -28,17 +30,49 @@ impl QueueResponses {
     ) -> Self {
         let (responses, activity) =
             join(admin.counts(hosts, CountsTimeout::Long), stream_activity(admin, directory, vhost)).await;
-        Self { reader: admin.reader(), responses, stream_consumers: count_by_stream(admin, &activity) }
+        Self {
+            reader: admin.reader(),
+            responses,
+            requested: None,
+            stream_consumers: count_by_stream(admin, &activity),
+        }
+    }
+
+    /// Requests the counts of some queues, with the stream protocol's consumers.
+    pub(crate) async fn request_some(admin: &Operator, queues: &[Entry<'_>]) -> Self {
+        let has_streams = queues.iter().any(|entry| entry.class.is_stream());
+        let activity = async { if has_streams { admin.stream_activity().await } else { Default::default() } };
+        let (counts, activity) =
+            join(Self::request_counts(admin, queues, CountsTimeout::Long), activity).await;
+        Self { stream_consumers: count_by_stream(admin, &activity), ..counts }
+    }
+
+    /// Like [`Self::request_some`], without the stream protocol's consumers.
+    pub(super) async fn request_counts(
+        admin: &Operator,
+        queues: &[Entry<'_>],
+        timeout: CountsTimeout,
+    ) -> Self {
+        let hosted = Vec::from_iter(queues.iter().map(|entry| (entry.class.host, entry.id)));
+        let mut requested = Vec::from_iter(queues.iter().map(|entry| entry.id));
+        requested.sort_unstable();
+        let responses = admin.counts_of(&hosted, timeout).await;
+        Self {
+            reader: admin.reader(),
+            responses,
+            requested: Some(requested),
+            stream_consumers: HashMap::new(),
+        }
     }
 
     /// Indexes the counts by queue. Call this on a blocking thread.
     pub(crate) fn into_table(self) -> QueueTable {
-        let Self { reader, responses, stream_consumers } = self;
+        let Self { reader, responses, requested, stream_consumers } = self;
         let responded = responses.iter().map(|(host, _)| *host).collect();
         let mut counts = IdMap::default();
         counts.reserve(responses.iter().map(|(_, counts)| counts.len()).sum());
         counts.extend(responses.into_iter().flat_map(|(_, counts)| counts).map(|one| (one.queue, one)));
-        QueueTable { reader, responded, counts, stream_consumers }
+        QueueTable { reader, responded, requested, counts, stream_consumers }
     }
 }
 
@@ -46,13 +80,17 @@ impl QueueResponses {
 pub(crate) struct QueueTable {
     reader: Arc<CatalogueReader>,
     responded: BTreeSet<QueueHost>,
+    requested: Option<Vec<QueueId>>,
     counts: IdMap<Counts>,
     stream_consumers: HashMap<QueueId, u32>,
 }
 
 impl QueueTable {
-    /// Returns a queue's counts, or `None` if its host did not respond.
+    /// Returns a queue's counts, or `None` if they were not requested or its host did not respond.
     pub(crate) fn counts(&self, entry: &Entry<'_>) -> Option<Counts> {
+        if self.requested.as_ref().is_some_and(|requested| requested.binary_search(&entry.id).is_err()) {
+            return None;
+        }
         let empty = || Counts { queue: entry.id, ..Counts::default() };
         let listed = self.counts.get(&entry.id).copied();
         let mut counts = listed.or_else(|| self.responded.contains(&entry.class.host).then(empty))?;

@@ -1,5 +1,5 @@
 //! RabbitMQ's list of queues. Only the queues in the response are described, unless the request has `search` or
-//! sorts by an uncommon field.
+//! sorts by an uncommon field. Only they are counted, unless their selection or order depends on counts.
 
 use std::sync::Arc;
 
@@ -10,10 +10,16 @@ use super::describe::{describe_queue, state};
 use crate::api::{ApiRequest, NodeNames};
 use crate::error::ApiError;
 use crate::offload::offload;
+use crate::response::list::ListQuery;
 use crate::response::listing::Listing;
 use crate::response::order::SortKey;
 use crate::response::reply::{Reply, to_value};
 use crate::stats::{Directory, Entry, Growth, Position, QueueResponses, QueueTable, per_second};
+
+/// The fields by which queues can be sorted without their counts.
+const DIRECTORY_FIELDS: [&str; 3] = ["name", "vhost", "type"];
+/// Maximum number of queues whose counts are requested by id. A longer listing requests all counts of their hosts.
+const SELECTED_MAX: usize = 4_096;
 
 impl ApiRequest<'_> {
     pub(crate) async fn queues(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
@@ -33,23 +39,54 @@ impl ApiRequest<'_> {
             |name: &&Arc<str>| vhost.is_none_or(|vhost| ***name == *vhost) && self.caller.can_see(name);
         let vhosts: Vec<Arc<str>> =
             directory.vhosts().map(|(name, _)| name).filter(is_listed).cloned().collect();
-        let responses = QueueResponses::request(self.admin, &directory, &directory.hosts(vhost), vhost).await;
-        let reader = self.admin.reader();
+        let (reader, list) = (self.admin.reader(), ListQuery::read(self.query)?);
+        let has_filters = !filters.is_empty();
+        let select = move |list: &ListQuery| {
+            let mut positions = Vec::new();
+            vhosts.iter().for_each(|vhost| directory.add_positions(vhost, &mut positions));
+            if let Some(user) = user {
+                let is_declarer = |entry: Entry<'_>| reader.is_declared_by(entry.vhost, entry.id, &user);
+                positions.retain(|position| directory.at(*position).is_some_and(is_declarer));
+            }
+            let queues = Queues { directory, positions, table: None, names };
+            let counted = queues_to_count(list, &queues, has_filters)?;
+            Ok((queues, counted))
+        };
+        let (mut queues, counted) = list.offload(select).await?;
+        let responses = match counted {
+            Some(indexes) => {
+                let entries = Vec::from_iter(indexes.into_iter().filter_map(|index| queues.entry(index)));
+                QueueResponses::request_some(self.admin, &entries).await
+            }
+            None => {
+                QueueResponses::request(self.admin, &queues.directory, &queues.directory.hosts(vhost), vhost)
+                    .await
+            }
+        };
         let listing = offload(move || {
             let table = responses.into_table();
-            let passes = |entry: &Entry<'_>| {
-                filters.is_empty()
-                    || table.info(entry).is_some_and(|info| filters.iter().all(|passes| passes(&info)))
-            };
-            let entries = vhosts.iter().flat_map(|vhost| directory.queues(vhost));
-            let entries = entries.filter(|entry| {
-                user.as_ref().is_none_or(|user| reader.is_declared_by(entry.vhost, entry.id, user))
-            });
-            let positions = entries.filter(passes).map(|entry| entry.position).collect();
-            Queues { directory, positions, table, names }
+            if !filters.is_empty() {
+                let passes = |info: QueueInfo| filters.iter().all(|passes| passes(&info));
+                let info = |position| table.info(&queues.directory.at(position)?);
+                queues.positions.retain(|position| info(*position).is_some_and(passes));
+            }
+            Queues { table: Some(table), ..queues }
         });
         Ok(Reply::Listing(Box::new(listing.await?)))
     }
+}
+
+/// Returns the indexes of the queues whose counts the response depends on, or `None` if there are very many.
+fn queues_to_count(
+    list: &ListQuery,
+    queues: &dyn Listing,
+    has_filters: bool,
+) -> Result<Option<Vec<usize>>, ApiError> {
+    let has_fixed_order = list.sort.as_deref().is_none_or(|field| DIRECTORY_FIELDS.contains(&field));
+    if list.page.is_some() && has_fixed_order && list.search.is_none() && !has_filters {
+        return Ok(Some(list.select(queues)?.0));
+    }
+    Ok((queues.count() <= SELECTED_MAX).then(|| (0..queues.count()).collect()))
 }
 
 type Filter = fn(&QueueInfo) -> bool;
@@ -77,7 +114,8 @@ struct Queues {
     directory: Arc<Directory>,
     /// The queues that the caller can see.
     positions: Vec<Position>,
-    table: QueueTable,
+    /// `None` until the counts have arrived.
+    table: Option<QueueTable>,
     names: NodeNames,
 }
 
@@ -97,7 +135,7 @@ impl Listing for Queues {
     }
 
     fn item(&self, index: usize) -> Option<Value> {
-        Some(to_value(&describe_queue(&self.table.info(&self.entry(index)?)?, &self.names)))
+        Some(to_value(&describe_queue(&self.table.as_ref()?.info(&self.entry(index)?)?, &self.names)))
     }
 
     fn sort_key(&self, field: &str) -> Option<SortKey<'_>> {
@@ -108,7 +146,7 @@ impl Listing for Queues {
             }
             field => {
                 let of = numeric_field(field)?;
-                let value = move |index| of(&self.table.counts(&self.entry(index)?)?);
+                let value = move |index| of(&self.table.as_ref()?.counts(&self.entry(index)?)?);
                 SortKey::Number(Box::new(move |index| value(index).unwrap_or(f64::NEG_INFINITY)))
             }
         })
@@ -139,4 +177,39 @@ fn numeric_field(field: &str) -> Option<fn(&Counts) -> Option<f64>> {
         },
         _ => return None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Unnamed(usize);
+
+    impl Listing for Unnamed {
+        fn count(&self) -> usize {
+            self.0
+        }
+
+        fn name(&self, _: usize) -> &str {
+            ""
+        }
+
+        fn item(&self, _: usize) -> Option<Value> {
+            None
+        }
+    }
+
+    #[test]
+    fn only_a_page_is_counted_unless_counts_select_it() {
+        let counted = |query, has_filters| {
+            let list = ListQuery::read(&crate::request::query::pairs(query).unwrap()).unwrap();
+            queues_to_count(&list, &Unnamed(20_000), has_filters).unwrap()
+        };
+        assert_eq!(counted("page=2&page_size=2", false), Some(vec![2, 3]));
+        assert_eq!(counted("page=1&page_size=1&sort=name&sort_reverse=true", false), Some(vec![19_999]));
+        assert_eq!(counted("page=1", true), None);
+        for query in ["", "page=1&sort=messages", "page=1&search=running"] {
+            assert_eq!(counted(query, false), None, "{query}");
+        }
+    }
 }
