@@ -62,7 +62,7 @@ impl LocalEnd {
 }
 
 fn permissions(admin: &Operator, user: &str, vhost: &str) -> Option<PermissionInfo> {
-    admin.permissions().into_iter().find(|one| one.user == user && one.vhost == vhost)
+    admin.permission(vhost, user)
 }
 
 /// Returns whether a link logs in with its local URI's credentials like any client, so that its permissions are not
@@ -98,7 +98,7 @@ pub(crate) fn local_user(
         (Some(user), _) => check_may_act_as(admin, uri, owner, user).map(|()| user)?,
         (None, Owner::User(user)) => check_has_account(admin, owner).map(|()| user.as_str())?,
         (None, Owner::Delegated(delegation)) => return Ok(Principal::delegated(Arc::clone(delegation))),
-        (None, Owner::Operator) if admin.vhosts().iter().any(|known| known == vhost) => {
+        (None, Owner::Operator) if admin.has_vhost(vhost) => {
             return Ok(operator(vhost));
         }
         (None, Owner::Operator) => return Err(format!("vhost \"{vhost}\" does not exist")),

@@ -163,7 +163,7 @@ pub(crate) async fn is_same_broker(
 /// Connects to a claim's source. Returns `None` if that was a virtual host of this cluster, and has been deleted.
 async fn connect(claim: &Claim, cluster: &Cluster) -> Result<Option<Connection>, ClientError> {
     let local_vhost = claim.local_vhost();
-    if local_vhost.as_ref().is_some_and(|vhost| !cluster.admin.vhosts().contains(vhost)) {
+    if local_vhost.as_ref().is_some_and(|vhost| !cluster.admin.has_vhost(vhost)) {
         return Ok(None);
     }
     let identity =

@@ -61,7 +61,7 @@ impl<'a> Target<'a> {
 /// Returns the virtual host that backends receive with a login. As in RabbitMQ, it must exist.
 pub(crate) fn login_vhost(admin: &Operator, requested: Option<&str>) -> Option<String> {
     let name = requested.filter(|_| admin.has_external_backends())?;
-    admin.vhosts().into_iter().find(|known| known == name)
+    admin.has_vhost(name).then(|| name.to_owned())
 }
 
 impl Caller {
@@ -155,11 +155,7 @@ impl Caller {
         }
         let rights = match principal.is_internal() {
             false => Rights::External(Arc::new(External::new(admin, principal))),
-            true => {
-                let mut permissions = admin.permissions();
-                permissions.retain(|permission| permission.user == name);
-                Rights::Internal(permissions)
-            }
+            true => Rights::Internal(admin.permissions_of_user(&name)),
         };
         Ok(Self { name, tags, rights, is_operator: false })
     }
@@ -349,7 +345,7 @@ impl Caller {
     /// # Errors
     /// Returns 404 if the vhost does not exist, or 401 if the user has no permissions in it.
     pub(crate) fn require_vhost(&self, admin: &Operator, vhost: &str) -> Result<(), ApiError> {
-        if !admin.vhosts().iter().any(|known| known == vhost) {
+        if !admin.has_vhost(vhost) {
             return Err(ApiError::ObjectNotFound);
         }
         if self.can_see(vhost) {

@@ -36,8 +36,10 @@ impl External {
 
     /// Checks access to one vhost, or to all of them, for later calls of [`Self::can_see`].
     pub(crate) async fn check_vhosts(&self, admin: &Operator, only: Option<&str>) {
-        let mut names = admin.vhosts();
-        names.retain(|name| only.is_none_or(|only| only == name));
+        let names = match only {
+            Some(name) => Vec::from_iter(admin.has_vhost(name).then(|| name.to_owned())),
+            None => admin.vhosts(),
+        };
         let check = |name: String| async move {
             self.enters(admin, &name).await;
         };

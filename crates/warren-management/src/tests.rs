@@ -6,6 +6,7 @@ mod cluster;
 mod definitions;
 mod health;
 mod history;
+mod one_object;
 mod pages;
 mod plans;
 mod references;

@@ -48,6 +48,15 @@ def check_calls_on_all_nodes(asked: Node, other: Node) -> None:
     attempts = call(asked, "GET", f"/auth/attempts/{connection['node']}")
     assert any(row["protocol"] == "amqp091" and row["auth_attempts_succeeded"] for row in attempts)
 
+    # The previous release ignores the filters, and cannot count its connections.
+    with connect(other) as bystander:
+        name = quote(connection["name"])
+        assert call(asked, "GET", f"/connections/{name}")["vhost"] == vhost
+        assert len(call(asked, "GET", f"/channels/{name}%20(1)")["consumer_details"]) == 1
+        assert len(call(asked, "GET", f"/queues/{vhost}/jobs")["consumer_details"]) == 1
+        assert len(connections()) == 1 and bystander.is_open
+        assert call(asked, "GET", "/overview")["object_totals"]["connections"] >= 2
+
     call(asked, "DELETE", f"/connections/{quote(connection['name'])}")
     eventually(lambda: not connections(), "the connection is closed")
     last = connect(other, vhost)

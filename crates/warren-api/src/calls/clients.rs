@@ -6,12 +6,35 @@ use warren_types::{ConnectionId, FieldTable, NodeId, QueueId, json};
 use super::counters::{ChannelCounts, SocketStats};
 
 call_types! {
-    /// Lists a node's client connections.
+    /// Lists a node's client connections that pass all filters. Release 0.4.0 ignores the filters.
     pub struct ListConnections {
         /// Whether to include the connections' channels and consumers.
         pub detailed: bool,
         /// Unless this is empty, only the connections that have consumed from one of these queues are listed.
         pub queues: Vec<QueueId>,
+        /// Only the connections with this name.
+        pub name: Option<String>,
+        /// Only the connection with this number on its node.
+        pub id: Option<ConnectionId>,
+        /// Only the connections of this user.
+        pub user: Option<String>,
+        /// Only the connections to this virtual host.
+        pub vhost: Option<String>,
+    }
+
+    /// Counts a node's client connections and their channels.
+    pub struct CountConnections {
+        /// Only those of this user.
+        pub user: Option<String>,
+    }
+
+    /// The numbers of connections and channels.
+    #[derive(Copy, Eq)]
+    pub struct ConnectionCounts {
+        /// Number of connections.
+        pub connections: u64,
+        /// Number of open channels.
+        pub channels: u64,
     }
 
     /// A client connection.
@@ -235,6 +258,18 @@ pub enum ConnectionFilter {
     Vhost(String),
     /// The connections of a user.
     User(String),
+}
+
+impl ListConnections {
+    /// Whether a connection passes the filters, apart from `queues`.
+    #[must_use]
+    pub fn includes(&self, connection: &ConnectionInfo) -> bool {
+        let admits = |filter: &Option<String>, value: &str| filter.as_deref().is_none_or(|one| one == value);
+        self.id.is_none_or(|id| id == connection.id)
+            && admits(&self.name, &connection.name)
+            && admits(&self.user, &connection.user)
+            && admits(&self.vhost, &connection.vhost)
+    }
 }
 
 impl ConnectionInfo {

@@ -69,7 +69,10 @@ call_types! {
     }
 
     /// Gets the publish counters of a node's clients for each exchange.
-    pub struct GetExchangeFlows {}
+    pub struct GetExchangeFlows {
+        /// Only those of the exchange with this virtual host and name. Release 0.4.0 ignores the filter.
+        pub exchange: Option<(String, String)>,
+    }
 
     /// An exchange's publish counters.
     #[derive(Eq)]
@@ -97,7 +100,10 @@ call_types! {
     }
 
     /// Gets the counters of a node's clients for each virtual host.
-    pub struct GetVhostFlows {}
+    pub struct GetVhostFlows {
+        /// Only those of this virtual host. Release 0.4.0 ignores the filter.
+        pub vhost: Option<String>,
+    }
 
     /// The counters of a virtual host's connections, including closed ones.
     #[derive(Eq)]

@@ -180,11 +180,11 @@ impl Client {
         self.publisher = Some(Publisher::new(&self.caller, self.protocol));
         self.quota = super::quota::CachedQuota::new(&self.caller);
         self.select_delivery_counters();
+        self.update_info(|_| {});
         if let Some(meter) = self.caller.vhost_meter() {
             self.entry.vhost.get_or_init(|| meter);
         }
         self.caller.broker.clients.count_opened(&self.entry, &self.caller.vhost, &self.caller.user);
-        self.update_info(|_| {});
         Ok(())
     }
 }

@@ -42,6 +42,12 @@ impl<T: Default> Meters<T> {
         Some(Arc::clone(self.0.write().entry(key).or_insert_with(create)))
     }
 
+    /// Like [`Self::of`], but does not create the meter.
+    pub(crate) fn find(&self, catalogue: &CatalogueHandle, vhost: &str, name: &str) -> Option<Arc<Meter<T>>> {
+        let exchange = Arc::downgrade(catalogue.read().exchange_identity(vhost, name)?);
+        self.0.read().get(&exchange.as_ptr().addr()).cloned()
+    }
+
     /// Returns the meters of the exchanges that exist, each with the exchange's name.
     pub(crate) fn list(&self, catalogue: &CatalogueHandle) -> Vec<(String, Arc<Meter<T>>)> {
         let meters: Vec<_> = self.0.read().values().cloned().collect();

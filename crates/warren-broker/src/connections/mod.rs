@@ -3,6 +3,7 @@
 pub(crate) mod claims;
 pub(crate) mod delivery_counts;
 pub(crate) mod exchange_counts;
+mod index;
 pub(crate) mod meters;
 pub(crate) mod protocol_counts;
 pub(crate) mod registry;

@@ -8,7 +8,9 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use warren_api::calls::{ChannelCounts, ChannelInfo, ConnectionInfo, Traffic, VhostFlow};
+use warren_api::calls::{
+    ChannelCounts, ChannelInfo, ConnectionCounts, ConnectionInfo, ListConnections, Traffic, VhostFlow,
+};
 use warren_proto::operate::ClientCounts;
 use warren_types::connection::{Delivery, UNWRITTEN_MAX_BYTES};
 use warren_types::{
@@ -17,6 +19,7 @@ use warren_types::{
 
 use super::delivery_counts::{AMQP_091, ConsumerMetrics, DeliveriesByProtocol};
 use super::exchange_counts::ExchangeCounters;
+use super::index::{ConnectionIndex, Key};
 use super::meters::Meters;
 use super::protocol_counts::{ProtocolCounters, ProtocolMetrics};
 use super::socket_counts::SocketCounters;
@@ -103,7 +106,7 @@ pub struct ClientEntry {
     /// The number of channels that have published.
     publishing: AtomicU32,
     consumers: AtomicU64,
-    /// The queues that the connection may hold deliveries from.
+    /// The queues that the connection may hold deliveries from. Change it through [`Clients`], which indexes it.
     pub(crate) consumed_queues: Mutex<BTreeSet<QueueId>>,
     /// The protocol's name in metrics. Unset for AMQP 0-9-1.
     protocol: OnceLock<&'static str>,
@@ -273,6 +276,7 @@ pub(crate) type OutcomeMailbox = Mailbox<(PublishToken, Outcome)>;
 pub(crate) struct Clients {
     next: AtomicU64,
     open: RwLock<HashMap<ConnectionId, Arc<ClientEntry>>>,
+    index: ConnectionIndex,
     /// The mailboxes that receive confirms for the node's own publishes.
     internal_publishers: RwLock<HashMap<ConnectionId, Arc<OutcomeMailbox>>>,
     /// Open channels by user.
@@ -308,8 +312,63 @@ impl Clients {
     }
 
     pub(crate) fn insert(&self, id: ConnectionId, registered: Arc<ClientEntry>) {
+        let keys = Key::all_of(&registered.info.lock());
+        self.index.update(id, [], keys);
         self.open.write().insert(id, registered);
         self.traffic.add(Traffic { connection_created: 1, ..Traffic::default() });
+    }
+
+    /// Sets the user and the virtual host under which a connection is listed. The first user stays.
+    pub(crate) fn identify(&self, id: ConnectionId, user: &str, vhost: &str) {
+        let Some(entry) = self.get(id) else { return };
+        let [before, now] = {
+            let mut info = entry.info.lock();
+            let before = Key::all_of(&info);
+            if info.user.is_empty() {
+                user.clone_into(&mut info.user);
+            }
+            vhost.clone_into(&mut info.vhost);
+            [before, Key::all_of(&info)]
+        };
+        self.index.update(id, before, now);
+    }
+
+    /// Records that a connection consumes from a queue.
+    pub(crate) fn add_consumed_queue(&self, id: ConnectionId, queue: QueueId) {
+        if self.get(id).is_some_and(|entry| entry.consumed_queues.lock().insert(queue)) {
+            self.index.update(id, [], [Key::Queue(queue)]);
+        }
+    }
+
+    /// Forgets deleted queues that a connection has consumed from. They must be sorted.
+    pub(crate) fn remove_consumed_queues(&self, id: ConnectionId, queues: Vec<QueueId>) {
+        if let Some(entry) = self.get(id) {
+            entry.consumed_queues.lock().retain(|queue| queues.binary_search(queue).is_err());
+            self.index.update(id, queues.into_iter().map(Key::Queue), []);
+        }
+    }
+
+    /// Returns the connections that pass a request's filters.
+    pub(crate) fn select(&self, request: &ListConnections) -> Vec<Arc<ClientEntry>> {
+        let mut entries = match (request.id, Key::narrowest(request)) {
+            (Some(id), _) => Vec::from_iter(self.get(id)),
+            (None, keys) if keys.is_empty() => self.all(),
+            (None, keys) => self.index.find(keys).into_iter().filter_map(|id| self.get(id)).collect(),
+        };
+        let queues = BTreeSet::from_iter(request.queues.iter().copied());
+        entries.retain(|entry| queues.is_empty() || !entry.consumed_queues.lock().is_disjoint(&queues));
+        entries.retain(|entry| request.includes(&entry.info.lock()));
+        entries
+    }
+
+    /// Counts the connections and channels of one user, or of all.
+    pub(crate) fn count_open(&self, user: Option<&str>) -> ConnectionCounts {
+        match user {
+            Some(user) => {
+                ConnectionCounts { connections: self.by_user.get(user), channels: self.channels.get(user) }
+            }
+            None => ConnectionCounts { connections: self.len() as u64, channels: self.channels.total() },
+        }
     }
 
     /// Marks the node as stopping, so that it serves no more connections.
@@ -407,6 +466,9 @@ impl Clients {
         // The lock keeps the connection from being counted twice or not at all.
         let mut open = self.open.write();
         if let Some(entry) = open.remove(&id) {
+            let keys = Key::all_of(&entry.info.lock());
+            let queues = Vec::from_iter(entry.consumed_queues.lock().iter().copied().map(Key::Queue));
+            self.index.update(id, keys.into_iter().chain(queues), []);
             self.closed.add(entry.vhost.get(), entry.usage());
             if let Some((vhost, user)) = entry.counted_for.get() {
                 self.by_vhost.change(vhost, 1, 0);
@@ -426,6 +488,14 @@ impl Clients {
             vhosts,
             self.open.read().values().filter_map(|entry| Some((entry.vhost.get()?, entry.usage()))),
         )
+    }
+
+    /// Like [`Self::vhost_flows`], but visits only the connections of one virtual host.
+    pub(crate) fn flow_of_vhost(&self, vhost: VhostMeter) -> Vec<VhostFlow> {
+        let open = self.open.read();
+        let entries =
+            self.index.find([Key::Vhost((*vhost.vhost).into())]).into_iter().filter_map(|id| open.get(&id));
+        vhost_flows(&[vhost], entries.filter_map(|entry| Some((entry.vhost.get()?, entry.usage()))))
     }
 
     /// Updates the rates of the node, its virtual hosts and its sockets, whose counters change too often to sample each
@@ -507,3 +577,6 @@ impl Clients {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

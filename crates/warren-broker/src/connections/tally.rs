@@ -14,6 +14,11 @@ impl Tally {
         self.0.lock().get(name).copied().unwrap_or_default()
     }
 
+    /// Returns the sum over all names.
+    pub(super) fn total(&self) -> u64 {
+        self.0.lock().values().sum()
+    }
+
     /// Records that one connection's part of the count went from `before` to `now`.
     pub(super) fn change(&self, name: &Arc<str>, before: u64, now: u64) {
         let mut counts = self.0.lock();

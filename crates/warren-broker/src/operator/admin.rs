@@ -33,8 +33,9 @@ pub use warren_proto::catalogue::{AlterQueue, OldDeclaration, Subject};
 pub use warren_proto::operate::UnshippedMessage;
 pub use warren_proto::session::{Detail, QueueCounters};
 pub use warren_proto::stream::{
-    Activity as StreamActivity, Consumer as StreamConsumerInfo, Owner as StreamOwner,
-    Publisher as StreamPublisherInfo, Reference as StreamReference, Status as StreamInfo,
+    Activity as StreamActivity, ActivityRequest as StreamFilter, Consumer as StreamConsumerInfo,
+    Owner as StreamOwner, Publisher as StreamPublisherInfo, Reference as StreamReference,
+    Status as StreamInfo,
 };
 pub use warren_raft::CompactionProgress;
 
@@ -42,8 +43,8 @@ pub use self::backups::BackupInfo;
 pub use self::census::{Counts, CountsTimeout, DeadLetterTarget, OfflineSession, QueueChanges, QueueCursor};
 pub use self::check::{check_exchange, check_policy, check_queue};
 pub use self::clients::{
-    AfterGet, ChannelInfo, ConnectionInfo, ConsumerInfo, FetchedMessageInfo, Flow, HeldDeliveries,
-    PublishInfo, SocketStats, Traffic,
+    AfterGet, ChannelInfo, ConnectionCounts, ConnectionInfo, ConsumerInfo, FetchedMessageInfo, Flow,
+    HeldDeliveries, ListConnections, PublishInfo, SocketStats, Traffic,
 };
 pub use self::figures::{
     COMMIT_BOUNDS_US, ChannelCounts, CommitLatencies, ConsumerMetrics, DeathsByReason, ExchangeFlow,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use warren_api::calls::{
-    ChannelCounts, CloseConnection, CloseConnections, ConnectionFilter, Flow, GetFlow, ListConnections,
-    Traffic,
+    ChannelCounts, CloseConnection, CloseConnections, ConnectionCounts, ConnectionFilter, CountConnections,
+    Flow, GetFlow, ListConnections, Traffic,
 };
 use warren_catalogue::QueueKind;
 use warren_message::{from_table, to_table};
@@ -39,27 +39,45 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 const GET_MAX_BYTES: usize = 64 * 1024 * 1024;
 
 impl Operator {
-    /// Lists the connections of all nodes that respond, grouped by node and ordered by connection ID. If
-    /// `detailed` is true, their channels and consumers are included.
-    pub fn all_connections(&self, detailed: bool) -> BoxFuture<'_, Vec<ConnectionInfo>> {
-        Box::pin(async move { self.list_connections(detailed, &[]).await.value })
+    /// Lists the connections that pass the request's filters, grouped by node and ordered by connection ID. A node of
+    /// release 0.4.0 may add connections that have not consumed from the request's `queues`.
+    pub fn list_connections(&self, request: ListConnections) -> BoxFuture<'_, Partial<Vec<ConnectionInfo>>> {
+        Box::pin(async move {
+            let add = |all: &mut Vec<ConnectionInfo>, listed: Vec<ConnectionInfo>| {
+                all.extend(listed.into_iter().filter(|connection| request.includes(connection)));
+            };
+            self.gather(request.clone(), add).await
+        })
     }
 
-    /// Like [`Self::all_connections`], but also names the nodes whose connections are missing.
-    pub fn connection_listing(&self, detailed: bool) -> BoxFuture<'_, Partial<Vec<ConnectionInfo>>> {
-        Box::pin(async move { self.list_connections(detailed, &[]).await })
+    /// Counts the connections and channels of one user, or of all.
+    pub fn count_connections(&self, user: Option<&str>) -> BoxFuture<'_, Partial<ConnectionCounts>> {
+        let add = |sum: &mut ConnectionCounts, one: ConnectionCounts| {
+            sum.connections += one.connections;
+            sum.channels += one.channels;
+        };
+        Box::pin(self.gather(CountConnections { user: user.map(str::to_owned) }, add))
     }
 
     /// Lists the connections that have consumed from one of `queues`, with their channels and consumers.
     pub fn consuming_connections<'a>(&'a self, queues: &'a [QueueId]) -> BoxFuture<'a, Vec<ConnectionInfo>> {
+        let request =
+            ListConnections { detailed: true, queues: queues.to_vec(), ..ListConnections::default() };
         Box::pin(async move {
-            if queues.is_empty() { Vec::new() } else { self.list_connections(true, queues).await.value }
+            if queues.is_empty() { Vec::new() } else { self.list_connections(request).await.value }
         })
     }
 
-    /// Lists this node's connections like [`Self::all_connections`].
+    /// Lists this node's connections. If `detailed` is true, their channels and consumers are included.
     pub fn local_connections(&self, detailed: bool) -> BoxFuture<'_, Vec<ConnectionInfo>> {
-        Box::pin(async move { list(&self.broker, detailed, &[]).await })
+        Box::pin(async move {
+            list(&self.broker, &ListConnections { detailed, ..ListConnections::default() }).await
+        })
+    }
+
+    /// The number of this node's connections.
+    pub fn local_connection_count(&self) -> usize {
+        self.broker.clients.len()
     }
 
     /// The traffic counters of this node's clients.
@@ -206,12 +224,6 @@ impl Operator {
 }
 
 impl Operator {
-    async fn list_connections(&self, detailed: bool, queues: &[QueueId]) -> Partial<Vec<ConnectionInfo>> {
-        let request = ListConnections { detailed, queues: queues.to_vec() };
-        self.gather(request, |all: &mut Vec<ConnectionInfo>, listed: Vec<ConnectionInfo>| all.extend(listed))
-            .await
-    }
-
     /// Closes the connections of a deleted virtual host or user. A node that does not respond keeps its connections,
     /// but they can no longer access anything.
     pub(super) async fn close_deleted(&self, whose: ConnectionFilter) {

@@ -53,25 +53,29 @@ impl Operator {
     }
 
     /// The publish counts of each exchange across all nodes, by virtual host and name. Exchanges without publishes are
-    /// omitted.
-    pub fn exchange_flows(&self) -> BoxFuture<'_, Partial<BTreeMap<(String, String), ExchangeFlow>>> {
+    /// omitted, and so may be all but the `only` one.
+    pub fn exchange_flows(
+        &self,
+        only: Option<(&str, &str)>,
+    ) -> BoxFuture<'_, Partial<BTreeMap<(String, String), ExchangeFlow>>> {
         let add = |sums: &mut BTreeMap<(String, String), ExchangeFlow>, flows: Vec<ExchangeFlow>| {
             for flow in flows {
                 let key = (flow.vhost.clone(), flow.name.clone());
                 sums.entry(key).and_modify(|sum| sum.add_node(&flow)).or_insert(flow);
             }
         };
-        Box::pin(self.gather(GetExchangeFlows {}, add))
+        let exchange = only.map(|(vhost, name)| (vhost.to_owned(), name.to_owned()));
+        Box::pin(self.gather(GetExchangeFlows { exchange }, add))
     }
 
-    /// The traffic of each virtual host that has had clients, across all nodes.
-    pub fn vhost_flows(&self) -> BoxFuture<'_, Partial<BTreeMap<String, VhostFlow>>> {
+    /// The traffic of each virtual host that has had clients, across all nodes. All but the `only` one may be omitted.
+    pub fn vhost_flows(&self, only: Option<&str>) -> BoxFuture<'_, Partial<BTreeMap<String, VhostFlow>>> {
         let add = |sums: &mut BTreeMap<String, VhostFlow>, flows: Vec<VhostFlow>| {
             for flow in flows {
                 sums.entry(flow.vhost.clone()).and_modify(|sum| sum.include(&flow)).or_insert(flow);
             }
         };
-        Box::pin(self.gather(GetVhostFlows {}, add))
+        Box::pin(self.gather(GetVhostFlows { vhost: only.map(str::to_owned) }, add))
     }
 
     /// The virtual hosts that limit their publishers, sorted by name.
@@ -81,6 +85,6 @@ impl Operator {
 
     /// The publish counts of each exchange on this node.
     pub fn local_exchange_traffic(&self) -> Vec<ExchangeFlow> {
-        exchanges(&self.broker)
+        exchanges(&self.broker, None)
     }
 }

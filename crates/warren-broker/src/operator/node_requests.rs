@@ -1,13 +1,14 @@
 //! Answers other nodes' Protobuf requests, and implements the operator calls about this node's clients.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use warren_api::calls::{Attempt, ConnectionFilter, ConnectionInfo, ExchangeFlow, GetAttempts, VhostFlow};
+use warren_api::calls::{
+    Attempt, ConnectionFilter, ConnectionInfo, ExchangeFlow, GetAttempts, ListConnections, VhostFlow,
+};
 use warren_proto::operate::{OperatorRequest, Reply};
-use warren_types::{AmqpError, NodeId, QueueHost, QueueId, ReplyCode};
+use warren_types::{AmqpError, NodeId, QueueHost, ReplyCode};
 
 use crate::cluster::requests::CATALOGUE_SYNC_TIMEOUT;
 use crate::connections::claims::ClaimResponses;
@@ -86,23 +87,31 @@ pub(crate) fn attempts(broker: &Broker, request: &GetAttempts) -> Vec<Attempt> {
     attempts
 }
 
-/// Returns the per-exchange publish counts of this node's clients.
-pub(crate) fn exchanges(broker: &Broker) -> Vec<ExchangeFlow> {
-    let meters = broker.clients.exchanges().list(broker.catalogue());
+/// Returns the publish counts of this node's clients for each exchange, or for the one with this virtual host and name.
+pub(crate) fn exchanges(broker: &Broker, only: Option<(String, String)>) -> Vec<ExchangeFlow> {
+    let (all, catalogue) = (broker.clients.exchanges(), broker.catalogue());
+    let meters = match only {
+        Some((vhost, name)) => Vec::from_iter(all.find(catalogue, &vhost, &name).map(|meter| (name, meter))),
+        None => all.list(catalogue),
+    };
     meters.into_iter().map(|(name, meter)| meter.counters.snapshot(&meter.vhost, name)).collect()
 }
 
-/// Returns the traffic of this node's clients in each virtual host.
-pub(crate) fn vhosts(broker: &Broker) -> Vec<VhostFlow> {
-    broker.clients.vhost_flows(&broker.clients.closed.meters(broker.catalogue()))
+/// Returns the traffic of this node's clients in each virtual host, or in one.
+pub(crate) fn vhosts(broker: &Broker, only: Option<&str>) -> Vec<VhostFlow> {
+    let (clients, catalogue) = (&broker.clients, broker.catalogue());
+    let Some(vhost) = only else { return clients.vhost_flows(&clients.closed.meters(catalogue)) };
+    clients
+        .closed
+        .vhosts
+        .find(catalogue, vhost, "")
+        .map(|meter| clients.flow_of_vhost(meter))
+        .unwrap_or_default()
 }
 
-/// Lists this node's connections: all of them if `queues` is empty, and otherwise those that have consumed from one.
-pub(crate) async fn list(broker: &Broker, detailed: bool, queues: &[QueueId]) -> Vec<ConnectionInfo> {
-    let (mut connections, queues) = (broker.clients.all(), BTreeSet::from_iter(queues.iter().copied()));
-    if !queues.is_empty() {
-        connections.retain(|connection| !connection.consumed_queues.lock().is_disjoint(&queues));
-    }
+/// Lists this node's connections that pass the request's filters.
+pub(crate) async fn list(broker: &Broker, request: &ListConnections) -> Vec<ConnectionInfo> {
+    let (connections, detailed) = (broker.clients.select(request), request.detailed);
     let described = connections.into_iter().map(|connection| async move {
         let mut info = connection.connection_info();
         if detailed {
@@ -124,28 +133,23 @@ pub(crate) async fn list(broker: &Broker, detailed: bool, queues: &[QueueId]) ->
 const CLOSE_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) fn close(broker: &Broker, name: &str, reason: &str) -> bool {
-    let connections = broker.clients.all();
-    let Some(connection) = connections.iter().find(|connection| connection.info.lock().name == name) else {
-        return false;
-    };
+    let named = ListConnections { name: Some(name.to_owned()), ..ListConnections::default() };
+    let Some(connection) = broker.clients.select(&named).into_iter().next() else { return false };
     let deadline = tokio::time::Instant::now() + CLOSE_DRAIN_TIMEOUT;
     connection.close_gracefully(AmqpError::new(ReplyCode::ConnectionForced, reason), deadline)
 }
 
 pub(crate) fn close_all(broker: &Broker, whose: &ConnectionFilter, reason: &str) -> bool {
-    let mut any = false;
-    for connection in broker.clients.all() {
-        let wanted = {
-            let info = connection.info.lock();
-            match whose {
-                ConnectionFilter::Vhost(vhost) => info.vhost == *vhost,
-                ConnectionFilter::User(user) => info.user == *user,
-            }
-        };
-        if wanted {
-            let error = AmqpError::new(ReplyCode::ConnectionForced, reason);
-            any |= connection.mailbox.push_urgent(ClientEvent::Close(error));
+    let request = match whose.clone() {
+        ConnectionFilter::Vhost(vhost) => {
+            ListConnections { vhost: Some(vhost), ..ListConnections::default() }
         }
+        ConnectionFilter::User(user) => ListConnections { user: Some(user), ..ListConnections::default() },
+    };
+    let mut any = false;
+    for connection in broker.clients.select(&request) {
+        let error = AmqpError::new(ReplyCode::ConnectionForced, reason);
+        any |= connection.mailbox.push_urgent(ClientEvent::Close(error));
     }
     any
 }

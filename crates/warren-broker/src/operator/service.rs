@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use warren_api::calls::{ConnectionFilter, GetAttempts, GetNodeStatus, GetProcessStats};
 use warren_catalogue::{
-    Resource, check_new_queue, check_queue_name, has_legacy_reach, hash_password, queue_settings,
+    Catalogue, ExchangeRecord, Resource, check_new_queue, check_queue_name, has_legacy_reach, hash_password,
+    queue_settings,
 };
 use warren_proto::catalogue::{Command, DeclareQueue, PermissionRecord, PolicyRecord, UserRecord};
 use warren_proto::session::{SessionRequest, SessionResponse};
@@ -200,52 +201,59 @@ impl Operator {
         self.broker.catalogue().read().vhosts().map(str::to_owned).collect()
     }
 
+    /// Whether the virtual host exists.
+    pub fn has_vhost(&self, name: &str) -> bool {
+        self.broker.has_vhost(name)
+    }
+
     /// Lists the exchanges of one virtual host, or of all.
     pub fn exchanges(&self, vhost: Option<&str>) -> Vec<ExchangeInfo> {
+        let catalogue = &*self.broker.catalogue().read();
+        let of_vhost =
+            |vhost| catalogue.exchanges(vhost).map(move |one| exchange_info(catalogue, vhost, one));
+        selected_vhosts(catalogue, vhost).into_iter().flat_map(of_vhost).collect()
+    }
+
+    /// Looks up an exchange.
+    pub fn exchange(&self, vhost: &str, name: &str) -> Option<ExchangeInfo> {
         let catalogue = self.broker.catalogue().read();
-        let vhosts = catalogue.vhosts().filter(|name| vhost.is_none_or(|vhost| vhost == *name));
-        vhosts
-            .flat_map(|vhost| catalogue.exchanges(vhost).map(move |exchange| (vhost, exchange)))
-            .map(|(vhost, exchange)| ExchangeInfo {
-                vhost: vhost.to_owned(),
-                name: exchange.name.clone(),
-                kind: exchange.kind.as_str().to_owned(),
-                durable: exchange.durable,
-                auto_delete: exchange.auto_delete,
-                internal: exchange.internal,
-                arguments: exchange.arguments.clone(),
-                hashing: catalogue.hashing(vhost, &exchange.name),
-                policy: catalogue.exchange_policy(vhost, &exchange.name).policy.map(str::to_owned),
-            })
-            .collect()
+        Some(exchange_info(&catalogue, vhost, catalogue.exchange(vhost, name)?))
+    }
+
+    /// Counts the exchanges of the selected virtual hosts.
+    pub fn exchange_count(&self, is_selected: impl Fn(&str) -> bool) -> usize {
+        let catalogue = self.broker.catalogue().read();
+        catalogue
+            .vhosts()
+            .filter(|vhost| is_selected(vhost))
+            .map(|vhost| catalogue.exchange_count(vhost))
+            .sum()
     }
 
     /// Lists all users.
     pub fn users(&self) -> Vec<UserInfo> {
-        let catalogue = self.broker.catalogue().read();
-        catalogue
-            .users()
-            .map(|user| UserInfo {
-                name: user.name.clone(),
-                password_hash: user.password_hash.clone(),
-                tags: user.tags.clone(),
-            })
-            .collect()
+        self.broker.catalogue().read().users().map(user_info).collect()
+    }
+
+    /// Looks up a user.
+    pub fn user(&self, name: &str) -> Option<UserInfo> {
+        self.broker.catalogue().read().user(name).map(user_info)
     }
 
     /// Lists the permissions of all users.
     pub fn permissions(&self) -> Vec<PermissionInfo> {
+        self.broker.catalogue().read().permissions().map(permission_info).collect()
+    }
+
+    /// Lists a user's permissions, ordered by virtual host.
+    pub fn permissions_of_user(&self, user: &str) -> Vec<PermissionInfo> {
+        self.broker.catalogue().read().permissions_of_user(user).map(permission_info).collect()
+    }
+
+    /// Looks up a user's permissions in a virtual host.
+    pub fn permission(&self, vhost: &str, user: &str) -> Option<PermissionInfo> {
         let catalogue = self.broker.catalogue().read();
-        catalogue
-            .permissions()
-            .map(|permission| PermissionInfo {
-                user: permission.user.clone(),
-                vhost: permission.vhost.clone(),
-                configure: permission.configure.clone(),
-                write: permission.write.clone(),
-                read: permission.read.clone(),
-            })
-            .collect()
+        catalogue.permissions_of_user(user).find(|one| one.vhost == vhost).map(permission_info)
     }
 
     /// Creates a virtual host and grants `user`, if any, full permissions in it. Returns whether the virtual
@@ -269,7 +277,7 @@ impl Operator {
     /// Deletes a virtual host with everything in it.
     pub fn delete_vhost<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), AdminError>> {
         Box::pin(async move {
-            if !self.vhosts().iter().any(|vhost| vhost == name) {
+            if !self.has_vhost(name) {
                 return Err(AdminError::NotFound);
             }
             self.change(Command::DeleteVhost { name: name.to_owned() }).await?;
@@ -321,10 +329,7 @@ impl Operator {
 
     /// Removes the user's permissions in the virtual host.
     pub async fn clear_permissions(&self, vhost: &str, user: &str) -> Result<(), AdminError> {
-        let known = self.permissions().iter().any(|one| one.vhost == vhost && one.user == user);
-        if !known {
-            return Err(AdminError::NotFound);
-        }
+        self.permission(vhost, user).ok_or(AdminError::NotFound)?;
         let command = Command::ClearPermissions { user: user.to_owned(), vhost: vhost.to_owned() };
         self.change(command).await.map(drop)
     }
@@ -476,27 +481,13 @@ impl Operator {
     /// Lists the policies or operator policies of one virtual host, or of all.
     pub fn policies(&self, vhost: Option<&str>, operator: bool) -> Vec<PolicyInfo> {
         let catalogue = self.broker.catalogue().read();
-        let vhosts = catalogue.vhosts().filter(|name| vhost.is_none_or(|vhost| vhost == *name));
-        vhosts
-            .flat_map(|vhost| catalogue.policies(vhost, operator))
-            .cloned()
-            .map(|record| {
-                let has_legacy_reach = has_legacy_reach(&record);
-                let PolicyRecord { vhost, name, operator, pattern, apply_to, priority, definition, .. } =
-                    record;
-                let apply_to = apply_to.as_str().to_owned();
-                PolicyInfo {
-                    vhost,
-                    name,
-                    operator,
-                    pattern,
-                    apply_to,
-                    priority,
-                    definition,
-                    has_legacy_reach,
-                }
-            })
-            .collect()
+        let vhosts = selected_vhosts(&catalogue, vhost).into_iter();
+        vhosts.flat_map(|vhost| catalogue.policies(vhost, operator)).map(policy_info).collect()
+    }
+
+    /// Looks up a policy or an operator policy.
+    pub fn policy(&self, vhost: &str, name: &str, operator: bool) -> Option<PolicyInfo> {
+        self.broker.catalogue().read().policy(vhost, operator, name).map(policy_info)
     }
 
     /// Lists the sorted names of all user policies that match an object. Returns `None` if the queue does not exist.
@@ -535,4 +526,38 @@ impl Operator {
     fn policy_record(&self, policy: PolicyInfo) -> Result<PolicyRecord, AdminError> {
         Ok(policy.into_record_for(&self.broker.catalogue().read())?)
     }
+}
+
+fn selected_vhosts<'a>(catalogue: &'a Catalogue, only: Option<&'a str>) -> Vec<&'a str> {
+    only.map_or_else(|| catalogue.vhosts().collect(), |vhost| vec![vhost])
+}
+
+fn exchange_info(catalogue: &Catalogue, vhost: &str, exchange: &ExchangeRecord) -> ExchangeInfo {
+    ExchangeInfo {
+        vhost: vhost.to_owned(),
+        name: exchange.name.clone(),
+        kind: exchange.kind.as_str().to_owned(),
+        durable: exchange.durable,
+        auto_delete: exchange.auto_delete,
+        internal: exchange.internal,
+        arguments: exchange.arguments.clone(),
+        hashing: catalogue.hashing(vhost, &exchange.name),
+        policy: catalogue.exchange_policy(vhost, &exchange.name).policy.map(str::to_owned),
+    }
+}
+
+fn user_info(user: &UserRecord) -> UserInfo {
+    UserInfo { name: user.name.clone(), password_hash: user.password_hash.clone(), tags: user.tags.clone() }
+}
+
+fn permission_info(record: &PermissionRecord) -> PermissionInfo {
+    let PermissionRecord { user, vhost, configure, write, read } = record.clone();
+    PermissionInfo { user, vhost, configure, write, read }
+}
+
+fn policy_info(record: &PolicyRecord) -> PolicyInfo {
+    let has_legacy_reach = has_legacy_reach(record);
+    let PolicyRecord { vhost, name, operator, pattern, apply_to, priority, definition, .. } = record.clone();
+    let apply_to = apply_to.as_str().to_owned();
+    PolicyInfo { vhost, name, operator, pattern, apply_to, priority, definition, has_legacy_reach }
 }

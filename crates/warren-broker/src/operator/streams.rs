@@ -4,7 +4,7 @@ use futures_util::future::BoxFuture;
 use warren_types::{FieldTable, QueueSpec};
 
 use super::Operator;
-use super::admin::{AdminError, Partial, StreamActivity, StreamInfo};
+use super::admin::{AdminError, Partial, StreamActivity, StreamFilter, StreamInfo};
 use crate::client::streams::super_streams::{self, SuperStreamError};
 use crate::streams::status::status;
 
@@ -26,18 +26,19 @@ impl Operator {
         Box::pin(async move { self.broker.streams.stream_activity().await })
     }
 
-    /// Like [`Self::stream_activity`], but also names the nodes whose clients are missing.
-    pub fn stream_listing(&self) -> BoxFuture<'_, Partial<StreamActivity>> {
+    /// Like [`Self::stream_activity`], but also names the nodes whose clients are missing. The result may
+    /// include clients that do not pass the filter.
+    pub fn stream_listing(&self, filter: StreamFilter) -> BoxFuture<'_, Partial<StreamActivity>> {
         Box::pin(async move {
             let connected = self.broker.connected_nodes();
-            let (value, responders) = self.broker.streams.activity_of(&connected).await;
+            let (value, responders) = self.broker.streams.activity_of(&connected, &filter).await;
             Partial { value, unresponsive: self.unresponsive(&connected, &responders) }
         })
     }
 
     /// Lists the stream protocol's publishers and consumers on this node.
     pub fn local_stream_activity(&self) -> StreamActivity {
-        self.broker.streams.local_stream_activity()
+        self.broker.streams.local_stream_activity(&StreamFilter::default())
     }
 
     /// Returns a stream's offsets and size. The lists of producers and stored offsets are left empty.

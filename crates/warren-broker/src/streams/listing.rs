@@ -11,16 +11,20 @@ use crate::cluster::requests::NODE_TIMEOUT;
 impl Streams {
     /// Lists the stream publishers and consumers of every node that responds.
     pub async fn stream_activity(&self) -> Activity {
-        self.activity_of(&self.cluster.connected_nodes()).await.0
+        self.activity_of(&self.cluster.connected_nodes(), &ActivityRequest::default()).await.0
     }
 
     /// Lists the stream publishers and consumers of this node and of `others`, and returns the nodes that responded.
-    pub(crate) async fn activity_of(&self, others: &[NodeId]) -> (Activity, Vec<NodeId>) {
+    pub(crate) async fn activity_of(
+        &self,
+        others: &[NodeId],
+        filter: &ActivityRequest,
+    ) -> (Activity, Vec<NodeId>) {
         let calls: Vec<_> = others
             .iter()
-            .map(|node| call(self, *node, request::Kind::Activity(ActivityRequest {}), NODE_TIMEOUT))
+            .map(|node| call(self, *node, request::Kind::Activity(filter.clone()), NODE_TIMEOUT))
             .collect();
-        let (mut all, mut responders) = (self.local_stream_activity(), vec![self.cluster.node()]);
+        let (mut all, mut responders) = (self.local_stream_activity(filter), vec![self.cluster.node()]);
         for (response, node) in join_all(calls).await.into_iter().zip(others) {
             if let Some(response::Kind::Activity(activity)) = response {
                 all.publishers.extend(activity.publishers);
@@ -31,22 +35,28 @@ impl Streams {
         (all, responders)
     }
 
-    /// Lists this node's stream publishers and consumers.
+    /// Lists this node's stream publishers and consumers that pass the filter.
     #[must_use]
-    pub fn local_stream_activity(&self) -> Activity {
+    pub fn local_stream_activity(&self, filter: &ActivityRequest) -> Activity {
         let connections: Vec<_> = self.connections.lock().values().cloned().collect();
         let mut all = Activity::default();
+        let admits = |wanted: &str, name: &str| wanted.is_empty() || wanted == name;
         for listing in connections {
             let listing = listing.lock();
+            if !admits(&filter.connection, &listing.owner.connection) {
+                continue;
+            }
             let owner = || Some(listing.owner.clone());
-            all.publishers
-                .extend(listing.publishers.values().map(|one| Publisher { owner: owner(), ..one.clone() }));
+            let publishers = listing.publishers.values().filter(|one| admits(&filter.stream, &one.stream));
+            all.publishers.extend(publishers.map(|one| Publisher { owner: owner(), ..one.clone() }));
             let listed = |one: &ListedConsumer| Consumer {
                 owner: owner(),
                 lag: self.lag(one),
                 ..one.consumer.clone()
             };
-            all.consumers.extend(listing.consumers.values().map(listed));
+            let consumers =
+                listing.consumers.values().filter(|one| admits(&filter.stream, &one.consumer.stream));
+            all.consumers.extend(consumers.map(listed));
         }
         all
     }

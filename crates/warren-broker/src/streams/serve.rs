@@ -39,7 +39,9 @@ pub(crate) async fn respond(streams: &Streams, request: Request) -> Response {
                 None => None,
             }
         }
-        Some(request::Kind::Activity(_)) => Some(response::Kind::Activity(streams.local_stream_activity())),
+        Some(request::Kind::Activity(filter)) => {
+            Some(response::Kind::Activity(streams.local_stream_activity(&filter)))
+        }
         None => None,
     };
     Response { kind }

@@ -53,7 +53,8 @@ pub(crate) fn discover(selection: &Selection, protocol: Protocol, timeout_s: u64
         let user: CurrentUser = Api::from_socket(socket, timeout_s).get_as("/api/whoami")?;
         protocol.local_address(&user.listeners.unwrap_or_default())
     } else {
-        let overview: Overview = selection.api_at(selection.url(), timeout_s)?.get_as("/api/overview")?;
+        let overview: Overview =
+            selection.api_at(selection.url(), timeout_s)?.get_as("/api/overview?columns=listeners")?;
         match overview.listeners {
             Some(listeners) => protocol.remote_address(selection.url(), &listeners),
             None => Err(format!("finding the {} port requires the monitoring tag", protocol.label)),

@@ -184,7 +184,7 @@ impl NodeOperation {
         let id = find(&nodes, name).map_or(name, |node| &node.node_id);
         let replicas_before = total_replicas(&nodes);
         let is_own_removal = matches!(self, Self::Remove | Self::Replace)
-            && api.get_as::<Overview>("/api/overview").is_ok_and(|overview| {
+            && api.get_as::<Overview>("/api/overview?columns=node").is_ok_and(|overview| {
                 let queried = overview.node.and_then(|name| find(&nodes, &name));
                 queried.is_some_and(|queried| queried.node_id == id)
             });

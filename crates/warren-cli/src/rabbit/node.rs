@@ -89,7 +89,9 @@ fn dev_api(selection: &Selection, wanted: Option<&str>, timeout: u64) -> Result<
 fn open(api: Api, wanted: Option<&str>) -> Result<Target, CommandError> {
     let found = match api.socket() {
         Some(_) => api.get_as("/api/whoami").map(|user: CurrentUser| (user.node, user.listeners)),
-        None => api.get_as("/api/overview").map(|overview: Overview| (overview.node, overview.listeners)),
+        None => api
+            .get_as("/api/overview?columns=node,listeners")
+            .map(|overview: Overview| (overview.node, overview.listeners)),
     };
     let (name, is_up, listeners) = match found {
         Ok((name, listeners)) => (name.unwrap_or_default(), true, listeners.unwrap_or_default()),

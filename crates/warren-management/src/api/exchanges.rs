@@ -14,7 +14,7 @@ impl ApiRequest<'_> {
     pub(crate) async fn exchanges(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
         let mut exchanges = self.admin.exchanges(vhost);
         exchanges.retain(|exchange| self.caller.can_see(&exchange.vhost));
-        let flows = self.admin.exchange_flows().await.complete().unwrap_or_default();
+        let flows = self.admin.exchange_flows(None).await.complete().unwrap_or_default();
         Ok(Reply::list(exchanges.iter().map(|exchange| {
             describe_exchange(exchange, flows.get(&(exchange.vhost.clone(), exchange.name.clone())))
         })))
@@ -22,7 +22,7 @@ impl ApiRequest<'_> {
 
     pub(crate) async fn exchange_with_stats(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         let exchange = self.exchange(vhost, name)?;
-        let flows = self.admin.exchange_flows().await.complete().unwrap_or_default();
+        let flows = self.admin.exchange_flows(Some((vhost, name))).await.complete().unwrap_or_default();
         let flow = flows.get(&(vhost.to_owned(), name.to_owned()));
         Ok(Reply::document(&Exchange {
             incoming: Some(Vec::new()),
@@ -36,8 +36,7 @@ impl ApiRequest<'_> {
     /// # Errors
     /// Returns 404 if the exchange does not exist.
     pub(super) fn exchange(&self, vhost: &str, name: &str) -> Result<ExchangeInfo, ApiError> {
-        let mut exchanges = self.admin.exchanges(Some(vhost)).into_iter();
-        exchanges.find(|exchange| exchange.name == name).ok_or(ApiError::ObjectNotFound)
+        self.admin.exchange(vhost, name).ok_or(ApiError::ObjectNotFound)
     }
 
     pub(crate) async fn put_exchange(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {

@@ -47,7 +47,7 @@ pub(crate) fn probe(management: &Management, check: impl FnOnce(&Operator) -> Re
 
 /// Passes if the node is below its connection limit.
 pub(crate) fn below_connection_limit(admin: &Operator) -> Reply {
-    let (connections, limit) = (admin.connections().len(), admin.connections_max());
+    let (connections, limit) = (admin.local_connection_count(), admin.connections_max());
     if connections < limit {
         return passed();
     }

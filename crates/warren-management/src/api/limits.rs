@@ -7,6 +7,7 @@ use warren_api::{LimitUsage, Limits, VhostUsage};
 use warren_broker::admin::{UserLimits, VhostLimits, is_internal_queue};
 
 use super::ApiRequest;
+use crate::api::clients::in_vhost;
 use crate::error::ApiError;
 use crate::request::body::integer;
 use crate::response::reply::Reply;
@@ -20,9 +21,8 @@ const MAX_CHANNELS: &str = "max-channels";
 impl ApiRequest<'_> {
     pub(crate) fn vhost_limits(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
         let can_see = |name: &str| self.caller.is_monitor() || self.caller.can_see(name);
-        let vhosts = self.admin.vhosts();
-        let visible =
-            vhosts.into_iter().filter(|name| can_see(name) && vhost.is_none_or(|vhost| vhost == name));
+        let vhosts = vhost.map_or_else(|| self.admin.vhosts(), |vhost| vec![vhost.to_owned()]);
+        let visible = vhosts.into_iter().filter(|name| can_see(name));
         let quotas: HashMap<_, _> =
             self.admin.quotas().into_iter().map(|quota| (quota.vhost.clone(), quota)).collect();
         let limits = visible.filter_map(|name| {
@@ -41,8 +41,8 @@ impl ApiRequest<'_> {
         if let Some(user) = user {
             self.require_user(user)?;
         }
-        let users = self.admin.users().into_iter().map(|known| known.name);
-        let limits = users.filter(|name| user.is_none_or(|user| user == name)).filter_map(|name| {
+        let all = || self.admin.users().into_iter().map(|known| known.name).collect();
+        let limits = user.map_or_else(all, |user| vec![user.to_owned()]).into_iter().filter_map(|name| {
             let value = describe_user_limits(self.admin.user_limits(&name));
             (!value.is_empty()).then_some(warren_api::UserLimits { user: name, value })
         });
@@ -57,7 +57,7 @@ impl ApiRequest<'_> {
             let queues = directory.queues(vhost).filter(|queue| !is_internal_queue(queue.name)).count();
             add_usage(&mut usage.vhosts, vhost, MAX_QUEUES, queues);
         }
-        let connections = self.admin.connection_listing(false).await.complete();
+        let connections = self.admin.list_connections(in_vhost(None)).await.complete();
         usage.has_connections = connections.is_some();
         for connection in connections.unwrap_or_default() {
             if can_see(&connection.vhost) {
@@ -113,8 +113,7 @@ impl ApiRequest<'_> {
     }
 
     pub(super) fn require_user(&self, user: &str) -> Result<(), ApiError> {
-        let known = self.admin.users().iter().any(|known| known.name == user);
-        if known { Ok(()) } else { Err(ApiError::ObjectNotFound) }
+        if self.admin.has_user(user) { Ok(()) } else { Err(ApiError::ObjectNotFound) }
     }
 
     pub(super) fn limit_value(&self) -> Result<Option<u64>, ApiError> {

@@ -28,7 +28,7 @@ mod vhosts;
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_broker::admin::{Operator, Partial, StreamActivity};
+use warren_broker::admin::{Operator, Partial, StreamActivity, StreamFilter};
 use warren_broker::interfaces::links::LinkAdmin;
 use warren_types::scalar::parse_boolean;
 
@@ -123,12 +123,22 @@ impl ApiRequest<'_> {
         self.stats.queues.snapshot(self.admin, self.age).await
     }
 
+    /// Returns a snapshot for sums over many queues, which callers share if it is expensive.
+    async fn totals(&self) -> Result<Arc<Snapshot>, ApiError> {
+        self.stats.queues.totals(self.admin, self.age).await
+    }
+
     /// Lists the stream protocol's clients on all nodes, unless `vhost`, or the cluster, has no streams.
     async fn stream_activity(&self, vhost: Option<&str>) -> Partial<StreamActivity> {
         match self.stats.queues.directory(self.admin).await {
             Ok(directory) if !directory.has_streams(vhost) => Partial::default(),
-            Ok(_) | Err(_) => self.admin.stream_listing().await,
+            Ok(_) | Err(_) => self.admin.stream_listing(StreamFilter::default()).await,
         }
+    }
+
+    /// Lists the clients of the streams with this name. Others may be included.
+    async fn activity_of_stream(&self, name: &str) -> Partial<StreamActivity> {
+        self.admin.stream_listing(StreamFilter { stream: name.to_owned(), ..StreamFilter::default() }).await
     }
 
     fn node_names(&self) -> NodeNames {

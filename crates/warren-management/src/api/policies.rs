@@ -30,16 +30,15 @@ impl ApiRequest<'_> {
         let Some(object) = object else { return self.policies(Some(vhost), false) };
         self.caller.require_vhost(self.admin, vhost)?;
         let names = self.admin.matching_policies(vhost, object).ok_or(ApiError::ObjectNotFound)?;
-        let mut policies = self.admin.policies(Some(vhost), false);
-        policies.retain(|policy| names.binary_search(&policy.name).is_ok());
+        let mut policies =
+            Vec::from_iter(names.iter().filter_map(|name| self.admin.policy(vhost, name, false)));
         policies.sort_by_key(|policy| std::cmp::Reverse(policy.priority));
         Ok(Reply::list(policies.iter().map(describe_policy)))
     }
 
     pub(crate) fn policy(&self, vhost: &str, name: &str, operator: bool) -> Result<Reply, ApiError> {
-        let policies = self.admin.policies(Some(vhost), operator);
-        let policy = policies.iter().find(|policy| policy.name == name).ok_or(ApiError::ObjectNotFound)?;
-        Ok(Reply::document(&describe_policy(policy)))
+        let policy = self.admin.policy(vhost, name, operator).ok_or(ApiError::ObjectNotFound)?;
+        Ok(Reply::document(&describe_policy(&policy)))
     }
 
     pub(crate) async fn put_policy(
@@ -54,9 +53,8 @@ impl ApiRequest<'_> {
         let new = &describe_policy(&policy);
         let plan = || async move {
             let mut plan = self.plan_policy_change(vhost, command.clone()).await?;
-            let policies = self.admin.policies(Some(vhost), operator);
-            if let Some(old) = policies.iter().find(|policy| policy.name == name) {
-                let changes = differences(&describe_policy(old), new);
+            if let Some(old) = self.admin.policy(vhost, name, operator) {
+                let changes = differences(&describe_policy(&old), new);
                 if !changes.is_empty() {
                     let kind = policy_kind(operator);
                     plan.overwrite(format!("{kind} '{name}' in vhost '{vhost}' ({})", changes.join(", ")));

@@ -35,13 +35,13 @@ impl ApiRequest<'_> {
         let mut queue = self.admin.queue(vhost, name).await.ok_or(ApiError::ObjectNotFound)?;
         let stream_clients = async {
             if is_stream(&queue.spec.arguments) {
-                self.admin.stream_activity().await
+                self.activity_of_stream(name).await.value
             } else {
                 StreamActivity::default()
             }
         };
         let (Partial { value: mut consumers, unresponsive }, mut activity) =
-            join(self.consumers_of(Some(vhost), Some(name)), stream_clients).await;
+            join(self.consumers_of(Some(vhost), Some(&queue.spec)), stream_clients).await;
         activity.consumers.retain(|consumer| consumer.stream == name);
         add_stream_consumers(self.admin, slice::from_mut(&mut queue), &activity);
         let find_tag = |is_match: fn(&&Consumer) -> bool| {

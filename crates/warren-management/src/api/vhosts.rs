@@ -17,12 +17,23 @@ impl ApiRequest<'_> {
     pub(crate) async fn vhosts(&self) -> Result<Reply, ApiError> {
         let mut vhosts = self.admin.vhosts();
         vhosts.retain(|vhost| self.caller.is_monitor() || self.caller.can_see(vhost));
-        Ok(Reply::list(self.describe_vhosts(&vhosts).await?))
+        let (snapshot, flows) = tokio::join!(self.totals(), self.admin.vhost_flows(None));
+        let (snapshot, flows, state) = (snapshot?, flows.complete(), self.cluster_state());
+        Ok(Reply::list(vhosts.iter().map(|name| {
+            let totals = snapshot.totals.get(name.as_str()).copied().unwrap_or_default();
+            self.describe_vhost(name, &state, totals, flows.as_ref())
+        })))
     }
 
     pub(crate) async fn vhost(&self, name: &str) -> Result<Reply, ApiError> {
-        let described = self.describe_vhosts(&[name.to_owned()]).await?;
-        described.first().map(Reply::document).ok_or(ApiError::ObjectNotFound)
+        let totals = self.stats.queues.vhost_totals(self.admin, name, self.age);
+        let (totals, flows) = tokio::join!(totals, self.admin.vhost_flows(Some(name)));
+        Ok(Reply::document(&self.describe_vhost(
+            name,
+            &self.cluster_state(),
+            totals?,
+            flows.complete().as_ref(),
+        )))
     }
 
     pub(crate) async fn put_vhost(&self, name: &str) -> Result<Reply, ApiError> {
@@ -58,25 +69,16 @@ impl ApiRequest<'_> {
         running.map(|node| (node.name, "running".into())).collect()
     }
 
-    async fn describe_vhosts(&self, names: &[String]) -> Result<Vec<Vhost>, ApiError> {
-        let (snapshot, node_flows) = tokio::join!(self.snapshot(), self.admin.vhost_flows());
-        let (snapshot, state) = (snapshot?, self.cluster_state());
-        let mut flows = node_flows.complete();
-        let described = names.iter().map(String::as_str).map(|name| {
-            let totals = snapshot.totals.get(name).copied().unwrap_or_default().known();
-            let flow = flows.as_mut().map(|flows| flows.remove(name).unwrap_or_default());
-            self.describe_vhost(name, &state, totals.as_ref(), flow.as_ref())
-        });
-        Ok(described.collect())
-    }
-
+    /// `flows` is `None` if a node did not report its traffic.
     fn describe_vhost(
         &self,
         name: &str,
         cluster_state: &BTreeMap<String, String>,
-        totals: Option<&Totals>,
-        flow: Option<&VhostFlow>,
+        totals: Totals,
+        flows: Option<&BTreeMap<String, VhostFlow>>,
     ) -> Vhost {
+        let (totals, no_traffic) = (totals.known(), VhostFlow::default());
+        let (totals, flow) = (totals.as_ref(), flows.map(|flows| flows.get(name).unwrap_or(&no_traffic)));
         let sockets = flow.map(|flow| flow.sockets);
         let metadata = self.admin.vhost_metadata(name).unwrap_or_default();
         let default_queue_type = match metadata.default_queue_type.as_str() {

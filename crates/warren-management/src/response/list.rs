@@ -172,6 +172,13 @@ impl ListQuery {
         serde_json::to_value(Page { items, ..page }).unwrap_or_default()
     }
 
+    /// Whether the selected columns include any of these top-level fields, or a part of one.
+    pub(crate) fn selects_any(&self, fields: &[&str]) -> bool {
+        let is_selected =
+            |column: &String| column.split('.').next().is_some_and(|first| fields.contains(&first));
+        self.columns.is_empty() || self.columns.iter().any(is_selected)
+    }
+
     /// Keeps the requested columns of an object, or all of them if none were requested.
     pub(crate) fn select_columns(&self, item: Value) -> Value {
         if self.columns.is_empty() {

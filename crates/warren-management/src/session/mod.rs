@@ -392,7 +392,7 @@ fn caller_with_password(
     password: &str,
     peer: Peer,
 ) -> Result<Caller, ApiError> {
-    let user = admin.users().into_iter().find(|user| user.name == name);
+    let user = admin.user(name);
     let is_old = || admin.old_password_hash(name).is_some_and(|hash| digest(&hash) == password);
     let user = user
         .filter(|user| digest(&user.password_hash) == password || is_old())
@@ -401,7 +401,7 @@ fn caller_with_password(
 }
 
 fn password_digest(admin: &Operator, name: &str) -> Option<String> {
-    admin.users().iter().find(|user| user.name == name).map(|user| digest(&user.password_hash))
+    admin.user(name).map(|user| digest(&user.password_hash))
 }
 
 /// Returns the cookie's token, unless an `authorization` header overrides it.

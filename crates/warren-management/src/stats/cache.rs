@@ -12,8 +12,9 @@ use tokio::time::Instant;
 use warren_broker::admin::{CountsTimeout, Operator, StreamActivity};
 use warren_types::QueueHost;
 
-use super::census::Snapshot;
+use super::census::{COUNTED_PER_REQUEST_MAX, Snapshot, Totals};
 use super::directory::Directory;
+use super::queue_table::QueueResponses;
 use super::stream_consumers::count_by_stream;
 use crate::error::ApiError;
 
@@ -54,9 +55,45 @@ impl QueueCache {
     /// # Errors
     /// Returns 503 if the node is stopping.
     pub(crate) async fn snapshot(&self, admin: &Operator, age: Duration) -> Result<Arc<Snapshot>, ApiError> {
+        self.recent_snapshot(admin, |_| age).await
+    }
+
+    /// Like [`Self::snapshot`], for a caller that shows only sums. If many queues are in use, callers share a snapshot for
+    /// up to [`SNAPSHOT_MAX_AGE`](super::SNAPSHOT_MAX_AGE).
+    ///
+    /// # Errors
+    /// Returns 503 if the node is stopping.
+    pub(crate) async fn totals(&self, admin: &Operator, age: Duration) -> Result<Arc<Snapshot>, ApiError> {
+        self.recent_snapshot(admin, |last| last.max_age_for_totals(age)).await
+    }
+
+    /// Like [`Self::totals`], for one virtual host. If it has few queues, no others are counted.
+    ///
+    /// # Errors
+    /// Returns 503 if the node is stopping.
+    pub(crate) async fn vhost_totals(
+        &self,
+        admin: &Operator,
+        vhost: &str,
+        age: Duration,
+    ) -> Result<Totals, ApiError> {
+        let directory = self.directory(admin).await?;
+        let queues = Vec::from_iter(directory.queues(vhost).take(COUNTED_PER_REQUEST_MAX + 1));
+        if queues.len() > COUNTED_PER_REQUEST_MAX || !age.is_zero() {
+            return Ok(self.totals(admin, age).await?.totals.get(vhost).copied().unwrap_or_default());
+        }
+        let table = QueueResponses::request_counts(admin, &queues, CountsTimeout::Short).await.into_table();
+        Ok(Totals::of(queues.iter().map(|entry| (entry.name, table.counts(entry)))))
+    }
+
+    async fn recent_snapshot(
+        &self,
+        admin: &Operator,
+        max_age: impl Fn(&Snapshot) -> Duration,
+    ) -> Result<Arc<Snapshot>, ApiError> {
         let requested = Instant::now();
         let mut last = self.snapshot.lock().await;
-        if let Some(last) = last.as_ref().filter(|last| last.taken_at + age >= requested) {
+        if let Some(last) = last.as_ref().filter(|last| last.taken_at + max_age(last) >= requested) {
             return Ok(Arc::clone(last));
         }
         let snapshot = self.take_snapshot(admin, CountsTimeout::Short).await?;

@@ -15,6 +15,8 @@ use super::id_map::IdMap;
 
 /// Maximum age of the counts that the UI shows.
 pub(crate) const SNAPSHOT_MAX_AGE: Duration = Duration::from_millis(1_500);
+/// A snapshot with more queues in use than this is too expensive to take for every request for totals.
+pub(super) const COUNTED_PER_REQUEST_MAX: usize = 1_000;
 /// Maximum number of active queues whose full counters are kept.
 const ACTIVE_QUEUES_MAX: usize = 1_000;
 
@@ -24,6 +26,8 @@ pub(crate) struct Snapshot {
     pub(crate) directory: Arc<Directory>,
     /// The statistics of the queues that have messages, consumers or traffic, or are paused.
     queue_stats: IdMap<QueueStats>,
+    /// The number of queues for which hosts have sent counts. The cost of a snapshot depends on it.
+    counted: usize,
     /// The hosts that did not respond.
     pub(super) unresponsive: Vec<QueueHost>,
     /// The totals for each virtual host. Internal queues add only to the number of queues.
@@ -153,6 +157,17 @@ impl Totals {
         self.ready + self.unacked + self.retrying
     }
 
+    /// Sums queues like a snapshot, but without the stream protocol's consumers.
+    pub(super) fn of<'a>(queues: impl Iterator<Item = (&'a str, Option<Counts>)>) -> Self {
+        let mut sum = Self::default();
+        for (name, counts) in queues {
+            sum.queues += 1;
+            sum.is_incomplete |= counts.is_none();
+            counts.iter().filter(|_| !is_internal_queue(name)).for_each(|counts| sum.add(counts));
+        }
+        sum
+    }
+
     /// Returns the totals, unless some queues are missing from them.
     pub(crate) fn known(self) -> Option<Self> {
         (!self.is_incomplete).then_some(self)
@@ -236,7 +251,22 @@ impl Snapshot {
         }
         let parked = counted.values().map(|counts| (counts.queue, counts.detail.parked));
         let parked = parked.filter(|(_, parked)| !parked.is_empty()).collect();
-        Self { taken_at, directory, queue_stats, unresponsive, totals, backlogs, active_queues, parked }
+        Self {
+            taken_at,
+            directory,
+            queue_stats,
+            counted: counted.len(),
+            unresponsive,
+            totals,
+            backlogs,
+            active_queues,
+            parked,
+        }
+    }
+
+    /// Returns the age up to which the snapshot serves a caller that shows only sums, and would like at most `age`.
+    pub(super) fn max_age_for_totals(&self, age: Duration) -> Duration {
+        if self.counted > COUNTED_PER_REQUEST_MAX { SNAPSHOT_MAX_AGE } else { age }
     }
 
     /// Returns whether every shard that has queues has responded.
@@ -260,5 +290,22 @@ impl Snapshot {
 
     pub(crate) fn stats(&self, queue: QueueId, host: QueueHost) -> QueueStats {
         self.queue_stats.get(&queue).copied().unwrap_or_else(|| QueueStats::idle(host, &self.unresponsive))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warren_types::ShardId;
+
+    use super::*;
+
+    #[test]
+    fn totals_are_shared_only_if_many_queues_are_in_use() {
+        for (queues, max_age) in [(1_000, Duration::ZERO), (1_001, SNAPSHOT_MAX_AGE)] {
+            let counts = (0..queues).map(|id| Counts { queue: QueueId(id), ..Counts::default() }).collect();
+            let responses = [(QueueHost::Shard(ShardId(1)), counts)];
+            let snapshot = Snapshot::new(Instant::now(), Arc::default(), &responses, &HashMap::new());
+            assert_eq!(snapshot.max_age_for_totals(Duration::ZERO), max_age);
+        }
     }
 }

@@ -16,10 +16,12 @@ pub(crate) struct Policies {
 }
 
 impl Policies {
-    /// Reads the policies and operator policies, or only those with this virtual host and name.
+    /// Reads the policies and operator policies, optionally only those of a virtual host, and with a name in it.
     pub(crate) fn read(admin: &Operator, vhost: Option<&str>, name: Option<&str>) -> Self {
-        let all = [false, true].into_iter().flat_map(|operator| admin.policies(vhost, operator));
-        let selected = all.filter(|policy| name.is_none_or(|name| policy.name == name));
+        let selected = [false, true].into_iter().flat_map(|operator| match vhost.zip(name) {
+            Some((vhost, name)) => Vec::from_iter(admin.policy(vhost, name, operator)),
+            None => admin.policies(vhost, operator),
+        });
         Self {
             vhost: vhost.map(str::to_owned),
             name: name.map(str::to_owned),

@@ -54,7 +54,7 @@ impl TimeoutTimer {
 impl Client {
     /// Adds a queue to the timeout checks, and shortens the check interval if `timeout_ms` requires it.
     pub(in crate::client) fn watch_timeouts(&mut self, queue: QueueId, timeout_ms: u64) {
-        self.entry.consumed_queues.lock().insert(queue);
+        self.caller.broker.clients.add_consumed_queue(self.caller.connection, queue);
         self.timeouts.shorten(timeout_ms);
         self.timeouts.arm();
     }
@@ -62,15 +62,20 @@ impl Client {
     pub(in crate::client) fn check_timeouts(&mut self, events: &mut Vec<Event>) {
         let mut timeouts =
             ConsumerTimeouts { by_consumer: self.timeout_overrides().collect(), ..Default::default() };
+        let mut deleted = Vec::new();
         {
             // A policy may have changed a timeout since the consumer started.
             let (broker, catalogue) = (&self.caller.broker, self.caller.broker.catalogue().read());
-            self.entry.consumed_queues.lock().retain(|queue| {
-                let timeout_ms =
-                    catalogue.queue_by_id(*queue).map(|spec| consumer_timeout_ms(broker, &catalogue, spec));
-                timeouts.by_queue.extend(timeout_ms.filter(|ms| *ms > 0).map(|ms| (*queue, ms)));
-                timeout_ms.is_some()
-            });
+            for queue in self.entry.consumed_queues.lock().iter().copied() {
+                match catalogue.queue_by_id(queue).map(|spec| consumer_timeout_ms(broker, &catalogue, spec)) {
+                    Some(0) => {}
+                    Some(timeout_ms) => timeouts.by_queue.extend([(queue, timeout_ms)]),
+                    None => deleted.push(queue),
+                }
+            }
+        }
+        if !deleted.is_empty() {
+            self.caller.broker.clients.remove_consumed_queues(self.caller.connection, deleted);
         }
         self.timeouts.shorten(timeouts.by_queue.values().copied().min().unwrap_or_default());
         let has_deliveries = match self.mode {

@@ -27,14 +27,10 @@ impl Client {
         }
     }
 
-    /// Updates the connection's entry in listings.
+    /// Updates the connection's entry in listings. `update` must not change the name, the user or the virtual host.
     pub fn update_info(&self, update: impl FnOnce(&mut ConnectionInfo)) {
-        let mut info = self.entry.info.lock();
-        if info.user.is_empty() {
-            info.user = self.caller.user.to_string();
-        }
-        info.vhost = self.caller.vhost.to_string();
-        update(&mut info);
+        self.caller.broker.clients.identify(self.caller.connection, &self.caller.user, &self.caller.vhost);
+        update(&mut self.entry.info.lock());
     }
 
     pub(in crate::client) fn set_details(&mut self, details: ConnectionDetails) {

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 pub use warren_api::calls::{
-    ChannelInfo, ConnectionInfo, ConsumerInfo, Flow, HeldDeliveries, SocketStats, Traffic,
+    ChannelInfo, ConnectionCounts, ConnectionInfo, ConsumerInfo, Flow, HeldDeliveries, ListConnections,
+    SocketStats, Traffic,
 };
 use warren_types::FieldTable;
 

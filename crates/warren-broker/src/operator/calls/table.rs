@@ -44,7 +44,9 @@ macro_rules! calls {
 calls! {
     // On any node.
     ListConnections -> Vec<ConnectionInfo>
-        => |broker, request| Some(node_requests::list(broker, request.detailed, &request.queues).await);
+        => |broker, request| Some(node_requests::list(broker, &request).await);
+    CountConnections -> ConnectionCounts
+        => |broker, request| Some(broker.clients.count_open(request.user.as_deref()));
     CloseConnection -> bool
         => |broker, request| Some(node_requests::close(broker, &request.name, &request.reason));
     CloseConnections -> bool
@@ -52,8 +54,10 @@ calls! {
     GetAttempts -> Vec<Attempt> => |broker, request| Some(node_requests::attempts(broker, &request));
     GetOldPasswordUses -> Vec<OldPasswordUse> => |broker, _| Some(passwords::local_uses(broker));
     GetFlow -> Flow => |broker, _| Some(broker.clients.traffic().snapshot());
-    GetExchangeFlows -> Vec<ExchangeFlow> => |broker, _| Some(node_requests::exchanges(broker));
-    GetVhostFlows -> Vec<VhostFlow>, within SHORT_TIMEOUT => |broker, _| Some(node_requests::vhosts(broker));
+    GetExchangeFlows -> Vec<ExchangeFlow>
+        => |broker, request| Some(node_requests::exchanges(broker, request.exchange));
+    GetVhostFlows -> Vec<VhostFlow>, within SHORT_TIMEOUT
+        => |broker, request| Some(node_requests::vhosts(broker, request.vhost.as_deref()));
     GetProcessStats -> ProcessStats => |broker, _| Some(broker.process_stats());
     GetNodeStatus -> NodeStatus, within SHORT_TIMEOUT => |broker, _| Some(cluster::local_status(broker));
     GetLinkReports -> Vec<String> => |broker, _| Some(broker.links.reports());

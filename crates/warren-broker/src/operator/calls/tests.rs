@@ -8,7 +8,7 @@ use super::{decode_response, encode_request, encode_response, split_request};
 
 #[test]
 fn a_request_is_its_name_and_the_fields_that_differ_from_their_defaults() {
-    let request = encode_request(&ListConnections { detailed: false, queues: vec![QueueId(3)] });
+    let request = encode_request(&ListConnections { queues: vec![QueueId(3)], ..ListConnections::default() });
     assert_eq!(&request[..], b"\x06ListConnections {\"queues\":[3]}");
     assert_eq!(split_request(&request), Some((&b"ListConnections"[..], &br#"{"queues":[3]}"#[..])));
     assert_eq!(split_request(b"\x0a\x02 x"), None);

@@ -78,6 +78,15 @@ fn path(connection: &str) -> String {
 
 fn close(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let wanted = line.argument(0);
+    // The pid of a network connection is its name without the spaces.
+    let pid_content = wanted.strip_prefix('<').and_then(|rest| rest.strip_suffix('>'));
+    let name = pid_content.map_or_else(|| wanted.to_owned(), |content| content.replacen("->", " -> ", 1));
+    if name.contains(" -> ") {
+        match node.api.close(&path(&name), line.argument(1)) {
+            Err(Failure::NotFound { .. }) => {}
+            closed => return Ok(closed.map(|()| Output::Done)?),
+        }
+    }
     let all: Vec<Connection> = node.api.get_as("/api/connections?columns=name")?;
     let found = all
         .iter()

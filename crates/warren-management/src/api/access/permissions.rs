@@ -17,27 +17,22 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) fn permissions_of_user(&self, user: &str) -> Result<Reply, ApiError> {
-        if !self.admin.users().iter().any(|known| known.name == user) {
+        if !self.admin.has_user(user) {
             return Err(ApiError::ObjectNotFound);
         }
-        Ok(self.permissions_where(|permission| permission.user == user))
+        Ok(Reply::list(self.admin.permissions_of_user(user).iter().map(describe_permission)))
     }
 
     pub(crate) fn permission(&self, vhost: &str, user: &str) -> Result<Reply, ApiError> {
-        let permissions = self.admin.permissions();
-        let permission =
-            permissions.iter().find(|permission| permission.vhost == vhost && permission.user == user);
-        permission
-            .map(|permission| Reply::document(&describe_permission(permission)))
-            .ok_or(ApiError::ObjectNotFound)
+        let permission = self.admin.permission(vhost, user).ok_or(ApiError::ObjectNotFound)?;
+        Ok(Reply::document(&describe_permission(&permission)))
     }
 
     /// Parses the permissions in the request body.
     pub(crate) fn requested_permission(&self, vhost: &str, user: &str) -> Result<PermissionInfo, ApiError> {
         self.body.require_keys(&["configure", "write", "read"])?;
         let pattern = |key: &str| Ok::<_, ApiError>(self.body.text(key)?.unwrap_or_default().to_owned());
-        let known = self.admin.vhosts().iter().any(|known| known == vhost)
-            && self.admin.users().iter().any(|known| known.name == user);
+        let known = self.admin.has_vhost(vhost) && self.admin.has_user(user);
         if !known {
             return Err(absent());
         }

@@ -64,9 +64,8 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) fn user(&self, name: &str) -> Result<Reply, ApiError> {
-        let users = self.admin.users();
-        let user = users.iter().find(|user| user.name == name).ok_or(ApiError::ObjectNotFound)?;
-        Ok(Reply::document(&self.describe_user(user)))
+        let user = self.admin.user(name).ok_or(ApiError::ObjectNotFound)?;
+        Ok(Reply::document(&self.describe_user(&user)))
     }
 
     pub(crate) async fn put_user(&self, name: &str) -> Result<Reply, ApiError> {
@@ -119,7 +118,7 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn delete_user(&self, name: &str) -> Result<Reply, ApiError> {
-        if !self.admin.users().iter().any(|user| user.name == name) {
+        if !self.admin.has_user(name) {
             return Err(ApiError::ObjectNotFound);
         }
         self.check_not_protected(name)?;
@@ -129,7 +128,7 @@ impl ApiRequest<'_> {
 
     /// Returns whether a user exists and is protected from changes over HTTP.
     fn is_protected(&self, name: &str) -> bool {
-        self.admin.users().iter().any(|user| user.name == name && is_protected(user))
+        self.admin.user(name).is_some_and(|user| is_protected(&user))
     }
 
     /// Checks that a user may be changed over HTTP.

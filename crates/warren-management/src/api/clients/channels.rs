@@ -4,10 +4,12 @@ use std::collections::{BTreeSet, HashMap};
 
 use futures_util::future::join;
 use warren_api::{Channel, ChannelDetails, ConnectionDetails, Consumer, QueueName};
-use warren_broker::admin::{ChannelInfo, ConnectionInfo, ConsumerInfo, CountsTimeout, Partial};
-use warren_types::{AMQPValue, QueueHost, QueueId, QueueSpec};
+use warren_broker::admin::{
+    ChannelInfo, ConnectionInfo, ConsumerInfo, CountsTimeout, ListConnections, Partial,
+};
+use warren_types::{AMQPValue, QueueId, QueueSpec};
 
-use super::connections::{not_listed, peer_address};
+use super::connections::{detailed, in_vhost, peer_address};
 use crate::api::queues::details::idle_since;
 use crate::api::{ApiRequest, NodeNames, message_stats};
 use crate::error::ApiError;
@@ -20,40 +22,33 @@ impl ApiRequest<'_> {
         vhost: Option<&str>,
         connection: Option<&str>,
     ) -> Result<Reply, ApiError> {
-        let Partial { value: connections, unresponsive } = self.visible_listing(true).await;
-        if connection.is_some_and(|name| !connections.iter().any(|known| known.name == name)) {
-            return Err(not_listed(&unresponsive));
-        }
+        let Partial { value: connections, unresponsive } = match connection {
+            Some(name) => {
+                Partial { value: vec![self.find_connection(name).await?], unresponsive: Vec::new() }
+            }
+            None => self.visible_listing(detailed(in_vhost(vhost))).await,
+        };
         let names = self.node_names();
-        let selected = connections.iter().filter(|known| {
-            vhost.is_none_or(|vhost| known.vhost == vhost) && connection.is_none_or(|name| known.name == name)
-        });
-        let channels = selected.flat_map(|known| {
+        let channels = connections.iter().flat_map(|known| {
             known.opened_channels().map(|channel| describe_channel(known, channel, &names))
         });
-        Ok(Reply::partial_list(channels, if connection.is_some() { Vec::new() } else { unresponsive }))
+        Ok(Reply::partial_list(channels, unresponsive))
     }
 
     pub(crate) async fn channel(&self, name: &str) -> Result<Reply, ApiError> {
-        let names = self.node_names();
-        let Partial { value: connections, unresponsive } = self.visible_listing(true).await;
-        for connection in connections {
-            for channel in connection.opened_channels() {
-                if channel_name(&connection, channel) == name {
-                    let consumed = channel.consumers.iter().map(|one| (&*connection.vhost, &*one.queue));
-                    let single = self.find_single_active(consumed.collect()).await;
-                    let describe =
-                        |consumer| describe_consumer(&connection, channel, consumer, &single, &names);
-                    return Ok(Reply::document(&Channel {
-                        consumer_details: Some(channel.consumers.iter().map(describe).collect()),
-                        publishes: Some(Vec::new()),
-                        deliveries: Some(Vec::new()),
-                        ..describe_channel(&connection, channel, &names)
-                    }));
-                }
-            }
-        }
-        Err(not_listed(&unresponsive))
+        let (connection, _) = name.rsplit_once(" (").ok_or(ApiError::ObjectNotFound)?;
+        let (connection, names) = (self.find_connection(connection).await?, self.node_names());
+        let channel = connection.opened_channels().find(|channel| channel_name(&connection, channel) == name);
+        let channel = channel.ok_or(ApiError::ObjectNotFound)?;
+        let consumed = channel.consumers.iter().map(|one| (&*connection.vhost, &*one.queue));
+        let single = self.find_single_active(consumed.collect()).await;
+        let describe = |consumer| describe_consumer(&connection, channel, consumer, &single, &names);
+        Ok(Reply::document(&Channel {
+            consumer_details: Some(channel.consumers.iter().map(describe).collect()),
+            publishes: Some(Vec::new()),
+            deliveries: Some(Vec::new()),
+            ..describe_channel(&connection, channel, &names)
+        }))
     }
 
     pub(crate) async fn consumers(&self, vhost: Option<&str>) -> Result<Reply, ApiError> {
@@ -68,15 +63,19 @@ impl ApiRequest<'_> {
     pub(crate) async fn consumers_of(
         &self,
         vhost: Option<&str>,
-        queue: Option<&str>,
+        queue: Option<&QueueSpec>,
     ) -> Partial<Vec<Consumer>> {
         let names = self.node_names();
-        let Partial { value: connections, unresponsive } = self.visible_listing(true).await;
+        let request =
+            ListConnections { queues: Vec::from_iter(queue.map(|queue| queue.id)), ..in_vhost(vhost) };
+        let Partial { value: connections, unresponsive } = self.visible_listing(detailed(request)).await;
         let mut selected = Vec::new();
-        for connection in connections.iter().filter(|one| vhost.is_none_or(|vhost| one.vhost == vhost)) {
+        for connection in &connections {
             for channel in &connection.open {
-                let consumers =
-                    channel.consumers.iter().filter(|one| queue.is_none_or(|queue| one.queue == queue));
+                let consumers = channel
+                    .consumers
+                    .iter()
+                    .filter(|one| queue.is_none_or(|queue| *one.queue == *queue.name));
                 selected.extend(consumers.map(|consumer| (connection, channel, consumer)));
             }
         }
@@ -99,13 +98,8 @@ impl ApiRequest<'_> {
             spec.arguments.inner().get("x-single-active-consumer") == Some(&AMQPValue::Boolean(true))
         });
         let name = |spec: &QueueSpec| (spec.vhost.to_string(), spec.name.to_string());
-        // A queue's own page must not request the counts of all other queues on its host.
-        if let [spec] = specs.as_slice() {
-            let active = self.admin.queue(&spec.vhost, &spec.name).await.and_then(|queue| queue.active);
-            return HashMap::from([(name(spec), active)]);
-        }
-        let hosts = Vec::from_iter(specs.iter().map(|spec| spec.host).collect::<BTreeSet<QueueHost>>());
-        let responses = self.admin.counts(&hosts, CountsTimeout::Long).await;
+        let queues = Vec::from_iter(specs.iter().map(|spec| (spec.host, spec.id)));
+        let responses = self.admin.counts_of(&queues, CountsTimeout::Long).await;
         let active: HashMap<QueueId, (u64, u64)> = responses
             .iter()
             .flat_map(|(_, counts)| counts)

@@ -2,7 +2,7 @@
 
 use axum::http::HeaderMap;
 use warren_api::{Connection, ConnectionDetails, Rate, UserConnection};
-use warren_broker::admin::{ConnectionInfo, Partial};
+use warren_broker::admin::{ConnectionCounts, ConnectionInfo, ListConnections, Partial};
 use warren_types::QueueSpec;
 
 use crate::api::{ApiRequest, NodeNames, message_stats};
@@ -17,8 +17,7 @@ const REASON_MAX_BYTES: usize = 200;
 
 impl ApiRequest<'_> {
     pub(crate) async fn connections(&self, vhost: Option<&str>) -> Reply {
-        let Partial { value: mut connections, unresponsive } = self.visible_listing(false).await;
-        connections.retain(|connection| vhost.is_none_or(|vhost| connection.vhost == vhost));
+        let Partial { value: connections, unresponsive } = self.visible_listing(in_vhost(vhost)).await;
         let names = self.node_names();
         Reply::partial_list(
             connections.iter().map(|connection| describe_connection(connection, &names)),
@@ -27,20 +26,16 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn connection(&self, name: &str) -> Result<Reply, ApiError> {
-        let Partial { value: connections, unresponsive } = self.visible_listing(true).await;
-        let connection = connections.iter().find(|connection| connection.name == name);
-        let connection = connection.ok_or_else(|| not_listed(&unresponsive))?;
+        let connection = self.find_connection(name).await?;
         let message_stats = message_stats::for_channels(&connection.open);
         Ok(Reply::document(&Connection {
             message_stats,
-            ..describe_connection(connection, &self.node_names())
+            ..describe_connection(&connection, &self.node_names())
         }))
     }
 
     pub(crate) async fn sessions(&self, name: &str) -> Result<Reply, ApiError> {
-        let Partial { value: connections, unresponsive } = self.visible_listing(true).await;
-        let connection = connections.iter().find(|connection| connection.name == name);
-        let connection = connection.ok_or_else(|| not_listed(&unresponsive))?;
+        let connection = self.find_connection(name).await?;
         if !connection.protocol.ends_with("AMQP 1-0") {
             return Err(ApiError::BadRequest("connection does not use AMQP 1.0".to_owned()));
         }
@@ -52,16 +47,16 @@ impl ApiRequest<'_> {
     /// Returns the connection that owns an exclusive queue, if the caller can see it.
     pub(crate) async fn owner_of(&self, queue: &QueueSpec) -> Option<ConnectionDetails> {
         let owner = queue.exclusive?;
-        let mut connections = self.visible_connections(false).await.into_iter();
-        let connection = connections.find(|one| (one.node, one.id) == (owner.node, owner.connection))?;
+        let request = ListConnections { id: Some(owner.connection), ..ListConnections::default() };
+        let connection =
+            self.visible_listing(request).await.value.into_iter().find(|one| one.node == owner.node)?;
         let (peer_host, peer_port) = peer_address(&connection);
         Some(ConnectionDetails { name: connection.name, peer_host, peer_port })
     }
 
     pub(crate) async fn close_connection(&self, name: &str, headers: &HeaderMap) -> Result<Reply, ApiError> {
-        let connections = self.admin.all_connections(false).await;
-        let connection = connections.iter().find(|connection| connection.name == name);
-        let connection = connection.ok_or(ApiError::ObjectNotFound)?;
+        let connections = self.admin.list_connections(named(name)).await.value;
+        let connection = connections.first().ok_or(ApiError::ObjectNotFound)?;
         if !self.caller.is_administrator() && !self.caller.is_user(&connection.user) {
             return Err(ApiError::not_authorised_for_object());
         }
@@ -73,8 +68,7 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn connections_of_user(&self, user: &str) -> Result<Reply, ApiError> {
-        let Partial { value: mut connections, unresponsive } = self.visible_listing(false).await;
-        connections.retain(|connection| connection.user == user);
+        let Partial { value: connections, unresponsive } = self.visible_listing(of_user(user)).await;
         let names = self.node_names();
         Ok(Reply::partial_list(
             connections.into_iter().map(|connection| UserConnection {
@@ -92,29 +86,61 @@ impl ApiRequest<'_> {
         user: &str,
         headers: &HeaderMap,
     ) -> Result<Reply, ApiError> {
-        for connection in self.admin.all_connections(false).await {
-            if connection.user == user {
-                // The connection may have closed in the meantime, which is not an error.
-                self.admin.close_connection(&connection.name, close_reason(headers)).await;
-            }
+        for connection in self.admin.list_connections(of_user(user)).await.value {
+            // The connection may have closed in the meantime, which is not an error.
+            self.admin.close_connection(&connection.name, close_reason(headers)).await;
         }
         Ok(Reply::NoContent)
     }
 
-    pub(crate) async fn visible_connections(&self, detailed: bool) -> Vec<ConnectionInfo> {
-        self.visible_listing(detailed).await.value
+    /// Returns a connection that the caller can see, with its channels.
+    pub(super) async fn find_connection(&self, name: &str) -> Result<ConnectionInfo, ApiError> {
+        let Partial { value, unresponsive } = self.visible_listing(detailed(named(name))).await;
+        value.into_iter().next().ok_or_else(|| not_listed(&unresponsive))
     }
 
-    /// Lists the connections that the caller can see, and the nodes that did not report theirs.
-    pub(crate) async fn visible_listing(&self, detailed: bool) -> Partial<Vec<ConnectionInfo>> {
-        let mut listing = self.admin.connection_listing(detailed).await;
+    /// Counts the connections and channels that the caller can see. Returns `None` if a node did not report its own.
+    pub(crate) async fn count_visible_connections(&self) -> Option<ConnectionCounts> {
+        let user = (!self.caller.is_monitor()).then_some(self.caller.name.as_str());
+        let counts = self.admin.count_connections(user).await.complete()?;
+        Some(if user.is_none_or(|user| self.caller.is_user(user)) {
+            counts
+        } else {
+            ConnectionCounts::default()
+        })
+    }
+
+    /// Lists the requested connections that the caller can see, and the nodes that did not report theirs.
+    pub(crate) async fn visible_listing(&self, mut request: ListConnections) -> Partial<Vec<ConnectionInfo>> {
+        if !self.caller.is_monitor() {
+            request.user.get_or_insert_with(|| self.caller.name.clone());
+        }
+        let mut listing = self.admin.list_connections(request).await;
         listing.value.retain(|connection| self.caller.is_monitor() || self.caller.is_user(&connection.user));
         listing
     }
 }
 
+pub(crate) fn named(name: &str) -> ListConnections {
+    ListConnections { name: Some(name.to_owned()), ..ListConnections::default() }
+}
+
+pub(crate) fn of_user(user: &str) -> ListConnections {
+    ListConnections { user: Some(user.to_owned()), ..ListConnections::default() }
+}
+
+/// Requests the connections to one virtual host, or to all.
+pub(crate) fn in_vhost(vhost: Option<&str>) -> ListConnections {
+    ListConnections { vhost: vhost.map(str::to_owned), ..ListConnections::default() }
+}
+
+/// Adds the channels and consumers to a request.
+pub(crate) fn detailed(request: ListConnections) -> ListConnections {
+    ListConnections { detailed: true, ..request }
+}
+
 /// The error for a client that is not in a listing. It may be connected to a node that did not respond.
-pub(super) fn not_listed(unresponsive: &[String]) -> ApiError {
+fn not_listed(unresponsive: &[String]) -> ApiError {
     if unresponsive.is_empty() {
         return ApiError::ObjectNotFound;
     }

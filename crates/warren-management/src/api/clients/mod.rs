@@ -3,4 +3,6 @@
 mod channels;
 mod connections;
 
-pub(super) use self::connections::{describe_connection, peer_address_in};
+pub(super) use self::connections::{
+    describe_connection, detailed, in_vhost, named, of_user, peer_address_in,
+};

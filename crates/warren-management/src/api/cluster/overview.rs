@@ -9,6 +9,7 @@ use warren_broker::admin::VhostFlow;
 use crate::api::rates::{MessageCounters, add_publisher_counters, churn};
 use crate::api::{ApiRequest, message_stats};
 use crate::error::ApiError;
+use crate::response::list::ListQuery;
 use crate::response::reply::Reply;
 use crate::stats::Totals;
 
@@ -25,32 +26,60 @@ const EXCHANGE_TYPES: &[&str] = &[
     "x-recent-history",
 ];
 
+/// The fields that need requests to other nodes and to the queues' hosts.
+const STATISTICS: [&str; 5] = ["message_stats", "churn_rates", "queue_totals", "backlog", "object_totals"];
+
 impl ApiRequest<'_> {
     pub(crate) async fn overview(&self) -> Result<Reply, ApiError> {
-        let (snapshot, connections, flow) =
-            tokio::join!(self.snapshot(), self.visible_listing(false), self.admin.flow());
-        let (snapshot, connections, flow) = (snapshot?, connections.complete(), flow.complete());
+        let has_statistics = ListQuery::read(self.query)?.selects_any(&STATISTICS);
+        let overview = self.describe_cluster();
+        Ok(Reply::document(&if has_statistics { self.add_statistics(overview).await? } else { overview }))
+    }
+
+    async fn add_statistics(&self, overview: Overview) -> Result<Overview, ApiError> {
+        let (snapshot, clients, flow) =
+            tokio::join!(self.totals(), self.count_visible_connections(), self.admin.flow());
+        let (snapshot, flow) = (snapshot?, flow.complete());
         let can_see = |vhost: &str| self.caller.is_monitor() || self.caller.can_see(vhost);
         let visible = snapshot.totals.iter().filter(|(vhost, _)| can_see(vhost));
-        let totals = visible.fold(Totals::default(), |sum, (_, one)| sum.saturating_add(one));
-        let (queues, totals) = (totals.queues, totals.known());
-        let exchanges =
-            self.admin.exchanges(None).into_iter().filter(|exchange| can_see(&exchange.vhost)).count();
+        let totals = visible.fold(Totals::default(), |sum, (_, one)| sum.saturating_add(one)).known();
+        // The snapshot may be shared, and lack the latest declarations.
+        let directory = self.stats.queues.directory(self.admin).await?;
+        let queues: usize =
+            directory.vhosts().filter(|(vhost, _)| can_see(vhost)).map(|(_, count)| count).sum();
         let mut stats =
             totals.map(|totals| MessageCounters::from_totals(&totals).message_stats()).unwrap_or_default();
         if self.caller.is_monitor() {
             add_publisher_counters(&mut stats, flow.as_ref());
-        } else if let Some(flows) = self.admin.vhost_flows().await.complete() {
+        } else if let Some(flows) = self.admin.vhost_flows(None).await.complete() {
             let mut own = VhostFlow::default();
             flows.values().filter(|flow| can_see(&flow.vhost)).for_each(|flow| own.include(flow));
             stats = message_stats::for_vhost(&own).unwrap_or(stats);
         } else {
             add_publisher_counters(&mut stats, None);
         }
+        Ok(Overview {
+            message_stats: stats,
+            churn_rates: flow.as_ref().map(churn),
+            queue_totals: totals.map(queue_totals).unwrap_or_default(),
+            backlog: snapshot.backlog(can_see).known().map(queue_totals).unwrap_or_default(),
+            object_totals: ObjectTotals {
+                channels: clients.map(|clients| clients.channels),
+                connections: clients.map(|clients| clients.connections),
+                // Only their own nodes know the stream protocol's consumers.
+                consumers: totals.filter(|_| clients.is_some()).map(|totals| totals.consumers),
+                exchanges: self.admin.exchange_count(can_see) as u64,
+                queues: queues as u64,
+            },
+            ..overview
+        })
+    }
+
+    fn describe_cluster(&self) -> Overview {
         let retention =
             [("global", &[600, 3600, 86400][..]), ("basic", &[600, 3600]), ("detailed", &[600, 3600])];
         let is_monitor = self.caller.is_monitor();
-        Ok(Reply::document(&Overview {
+        Overview {
             management_version: RABBITMQ_VERSION.into(),
             rabbitmq_version: RABBITMQ_VERSION.into(),
             product_name: "Warren".into(),
@@ -66,23 +95,11 @@ impl ApiRequest<'_> {
             exchange_types: exchange_types(),
             default_queue_type: "classic".into(),
             is_op_policy_updating_enabled: true,
-            message_stats: stats,
-            churn_rates: flow.as_ref().map(churn),
-            queue_totals: totals.map(queue_totals).unwrap_or_default(),
-            backlog: snapshot.backlog(can_see).known().map(queue_totals).unwrap_or_default(),
-            object_totals: ObjectTotals {
-                channels: connections.as_ref().map(|all| all.iter().map(|one| u64::from(one.channels)).sum()),
-                connections: connections.as_ref().map(|all| all.len() as u64),
-                // Only their own nodes know the stream protocol's consumers.
-                consumers: totals.filter(|_| connections.is_some()).map(|totals| totals.consumers),
-                exchanges: exchanges as u64,
-                queues: queues as u64,
-            },
             node: is_monitor.then(|| self.admin.node_name()),
             listeners: is_monitor.then(|| self.describe_listeners()),
             contexts: is_monitor.then(|| self.describe_contexts()),
             ..Overview::default()
-        }))
+        }
     }
 
     /// Returns the listeners of this node only.

@@ -1,10 +1,11 @@
 //! The plans for users and permissions.
 
-use warren_broker::admin::{Password, PermissionInfo, Subject, UserInfo};
+use warren_broker::admin::{ListConnections, Password, PermissionInfo, Subject, UserInfo};
 
 use super::{named, plural};
 use crate::api::ApiRequest;
 use crate::api::access::users::{read_password, tags};
+use crate::api::clients::of_user;
 use crate::api::plan::Plan;
 use crate::error::ApiError;
 use crate::response::reply::Reply;
@@ -35,13 +36,13 @@ impl ApiRequest<'_> {
         let plan = || async move {
             let (mut plan, user) = self.user_plan(name).await?;
             self.check_administrator_remains(&mut plan, &user.ok_or(ApiError::ObjectNotFound)?, "delete")?;
-            let granted = self.admin.permissions().into_iter().filter(|one| one.user == name);
+            let granted = self.admin.permissions_of_user(name).into_iter();
             let vhosts: Vec<String> = granted.map(|one| one.vhost).collect();
             if !vhosts.is_empty() {
                 plan.give_up(format!("the user's permissions in {} are deleted", named("vhost", &vhosts)));
             }
             self.add_stopped_links(&mut plan, name, |_| true);
-            self.add_closed_connections(&mut plan, |user, _| user == name).await;
+            self.add_closed_connections(&mut plan, of_user(name)).await;
             Ok(plan)
         };
         self.planned_if_asked(plan, self.delete_user(name)).await
@@ -136,14 +137,10 @@ impl ApiRequest<'_> {
         self.planned_if_asked(plan, self.delete_topic_permission(vhost, user, exchange)).await
     }
 
-    /// Warns about the connections that a change closes. `is_closed` takes a connection's user and vhost.
-    pub(super) async fn add_closed_connections(
-        &self,
-        plan: &mut Plan,
-        is_closed: impl Fn(&str, &str) -> bool,
-    ) {
-        let listing = self.visible_listing(false).await;
-        let closed = listing.value.iter().filter(|one| is_closed(&one.user, &one.vhost)).count();
+    /// Warns about the connections that a change closes.
+    pub(super) async fn add_closed_connections(&self, plan: &mut Plan, closed: ListConnections) {
+        let listing = self.visible_listing(closed).await;
+        let closed = listing.value.len();
         if !listing.unresponsive.is_empty() {
             plan.warn("this closes an unknown number of connections, because a node did not respond");
         } else if closed > 0 {
@@ -160,7 +157,7 @@ impl ApiRequest<'_> {
         let mut plan = self.plan(subjects).await?;
         self.check_not_protected(name)?;
         plan.select([format!("user '{name}'")]);
-        Ok((plan, self.admin.users().into_iter().find(|user| user.name == name)))
+        Ok((plan, self.admin.user(name)))
     }
 
     async fn permission_plan(
@@ -170,7 +167,7 @@ impl ApiRequest<'_> {
     ) -> Result<(Plan, Option<PermissionInfo>), ApiError> {
         let mut plan = self.plan([Subject::Permissions(user.to_owned())]).await?;
         plan.select([format!("the permissions of user '{user}' in vhost '{vhost}'")]);
-        Ok((plan, self.admin.permissions().into_iter().find(|one| one.vhost == vhost && one.user == user)))
+        Ok((plan, self.admin.permission(vhost, user)))
     }
 
     /// Refuses to let the only administrator lock themselves out. The operator and external users stay able to log in.

@@ -7,6 +7,7 @@ use warren_types::{QueueHost, QueueId};
 
 use super::{named, plural};
 use crate::api::ApiRequest;
+use crate::api::clients::in_vhost;
 use crate::api::limits::{describe_user_limits, describe_vhost_limits};
 use crate::api::parameters::{check_global, check_not_internal};
 use crate::api::plan::Plan;
@@ -66,7 +67,7 @@ impl ApiRequest<'_> {
                     named("parameter", &links)
                 ));
             }
-            self.add_closed_connections(&mut plan, |_, vhost| vhost == name).await;
+            self.add_closed_connections(&mut plan, in_vhost(Some(name))).await;
             Ok(plan)
         };
         self.planned_if_asked(plan, self.delete_vhost(name)).await
@@ -143,7 +144,8 @@ impl ApiRequest<'_> {
         plan.depend_on(&lasting.map(|queue| queue.id.0).collect::<Vec<_>>());
         let ids: BTreeSet<QueueId> = queues.iter().map(|queue| queue.id).collect();
         let hosts = Vec::from_iter(queues.iter().map(|queue| queue.host).collect::<BTreeSet<QueueHost>>());
-        let counts = self.admin.counts(&hosts, CountsTimeout::Long).await;
+        let hosted = Vec::from_iter(queues.iter().map(|queue| (queue.host, queue.id)));
+        let counts = self.admin.counts_of(&hosted, CountsTimeout::Long).await;
         let own = counts.iter().flat_map(|(_, counts)| counts).filter(|counts| ids.contains(&counts.queue));
         let known: u64 = own.map(|counts| counts.ready + counts.unacked + counts.delayed).sum();
         let messages = match counts.len() == hosts.len() {

@@ -68,7 +68,7 @@ impl ApiRequest<'_> {
 
     pub(crate) async fn publish(&self, vhost: &str, exchange: &str) -> Result<Reply, ApiError> {
         let absent = || ApiError::ParentNotFound("exchange_not_found".to_owned());
-        if !self.admin.exchanges(Some(vhost)).iter().any(|known| known.name == exchange) {
+        if self.admin.exchange(vhost, exchange).is_none() {
             return Err(absent());
         }
         self.body.require_keys(&["routing_key", "properties", "payload", "payload_encoding"])?;

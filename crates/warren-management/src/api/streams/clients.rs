@@ -5,11 +5,12 @@ use warren_api::{
     ChannelDetails, Consumer, QueueName, StreamConnectionDetails, StreamConsumer, StreamPublisher,
 };
 use warren_broker::admin::{
-    ConnectionInfo, Partial, StreamActivity, StreamConsumerInfo, StreamOwner, StreamPublisherInfo,
+    ConnectionInfo, Partial, StreamActivity, StreamConsumerInfo, StreamFilter, StreamOwner,
+    StreamPublisherInfo,
 };
 
 use crate::api::ApiRequest;
-use crate::api::clients::{describe_connection, peer_address_in};
+use crate::api::clients::{describe_connection, in_vhost, named, peer_address_in};
 use crate::error::ApiError;
 use crate::response::reply::Reply;
 
@@ -18,8 +19,8 @@ const PROTOCOL: &str = "stream";
 
 impl ApiRequest<'_> {
     pub(crate) async fn stream_connections(&self, vhost: Option<&str>) -> Reply {
-        let Partial { value: mut connections, unresponsive } = self.visible_listing(false).await;
-        connections.retain(|one| one.protocol == PROTOCOL && vhost.is_none_or(|vhost| one.vhost == vhost));
+        let Partial { value: mut connections, unresponsive } = self.visible_listing(in_vhost(vhost)).await;
+        connections.retain(|one| one.protocol == PROTOCOL);
         let names = self.node_names();
         Reply::partial_list(
             connections.iter().map(|connection| describe_connection(connection, &names)),
@@ -43,22 +44,20 @@ impl ApiRequest<'_> {
     }
 
     pub(crate) async fn stream_publishers(&self, vhost: Option<&str>) -> Reply {
-        let Partial { value, unresponsive } = self.visible_publishers(vhost).await;
-        Reply::partial_list(value, unresponsive)
+        let Partial { value, unresponsive } = self.stream_activity(vhost).await;
+        Reply::partial_list(self.visible_publishers(value, vhost), unresponsive)
     }
 
     pub(crate) async fn publishers_of_stream(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         self.admin.spec(vhost, name).ok_or(ApiError::ObjectNotFound)?;
-        let Partial { value, unresponsive } = self.visible_publishers(Some(vhost)).await;
-        Ok(Reply::partial_list(
-            value.into_iter().filter(|publisher| publisher.queue.name == name),
-            unresponsive,
-        ))
+        let Partial { value, unresponsive } = self.activity_of_stream(name).await;
+        let publishers = self.visible_publishers(value, Some(vhost));
+        Ok(Reply::partial_list(publishers.filter(|publisher| publisher.queue.name == name), unresponsive))
     }
 
     pub(crate) async fn publishers_of_connection(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         self.find_stream_connection(vhost, name).await?;
-        let publishers = self.visible_publishers(Some(vhost)).await.value.into_iter();
+        let publishers = self.visible_publishers(self.activity_of_connection(name).await, Some(vhost));
         Ok(Reply::list(publishers.filter(|publisher| publisher.connection_details.name == name)))
     }
 
@@ -69,14 +68,14 @@ impl ApiRequest<'_> {
 
     pub(crate) async fn consumers_of_stream(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         self.admin.spec(vhost, name).ok_or(ApiError::ObjectNotFound)?;
-        let Partial { value, unresponsive } = self.admin.stream_listing().await;
+        let Partial { value, unresponsive } = self.activity_of_stream(name).await;
         let consumers = self.visible_consumers(value, Some(vhost));
         Ok(Reply::partial_list(consumers.filter(|consumer| consumer.queue.name == name), unresponsive))
     }
 
     pub(crate) async fn consumers_of_connection(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         self.find_stream_connection(vhost, name).await?;
-        let consumers = self.visible_consumers(self.admin.stream_activity().await, Some(vhost));
+        let consumers = self.visible_consumers(self.activity_of_connection(name).await, Some(vhost));
         Ok(Reply::list(consumers.filter(|consumer| consumer.connection_details.name == name)))
     }
 
@@ -86,9 +85,8 @@ impl ApiRequest<'_> {
     }
 
     async fn find_stream_connection(&self, vhost: &str, name: &str) -> Result<ConnectionInfo, ApiError> {
-        let mut connections = self.admin.all_connections(false).await.into_iter();
-        let found =
-            connections.find(|one| one.name == name && one.vhost == vhost && one.protocol == PROTOCOL);
+        let mut connections = self.admin.list_connections(named(name)).await.value.into_iter();
+        let found = connections.find(|one| one.vhost == vhost && one.protocol == PROTOCOL);
         let connection = found.ok_or(ApiError::ObjectNotFound)?;
         if !self.caller.is_monitor() && !self.caller.is_user(&connection.user) {
             return Err(ApiError::not_authorised_for_object());
@@ -96,11 +94,19 @@ impl ApiRequest<'_> {
         Ok(connection)
     }
 
-    async fn visible_publishers(&self, vhost: Option<&str>) -> Partial<Vec<StreamPublisher>> {
-        let Partial { value, unresponsive } = self.stream_activity(vhost).await;
-        let visible =
-            value.publishers.into_iter().filter(|one| self.can_see_client(one.owner.as_ref(), vhost));
-        Partial { value: visible.map(describe_publisher).collect(), unresponsive }
+    /// Lists a connection's publishers and consumers. Others may be included.
+    async fn activity_of_connection(&self, name: &str) -> StreamActivity {
+        let filter = StreamFilter { connection: name.to_owned(), ..StreamFilter::default() };
+        self.admin.stream_listing(filter).await.value
+    }
+
+    fn visible_publishers(
+        &self,
+        activity: StreamActivity,
+        vhost: Option<&str>,
+    ) -> impl Iterator<Item = StreamPublisher> {
+        let publishers = activity.publishers.into_iter();
+        publishers.filter(move |one| self.can_see_client(one.owner.as_ref(), vhost)).map(describe_publisher)
     }
 
     fn visible_consumers(

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use warren_api::calls::{
-    ActOnScheduled, CloseConnection, CloseConnections, Compact, ControlQueue, GetAttempts, GetExchangeFlows,
-    GetFlow, GetLinkReports, GetNodeStatus, GetProcessStats, GetVhostFlows, ListConnections, ListGroups,
-    Move, Moved, Release, RemoveMessage,
+    ActOnScheduled, CloseConnection, CloseConnections, Compact, ConnectionCounts, ConnectionInfo,
+    ControlQueue, CountConnections, GetAttempts, GetExchangeFlows, GetFlow, GetLinkReports, GetNodeStatus,
+    GetProcessStats, GetVhostFlows, ListConnections, ListGroups, Move, Moved, Release, RemoveMessage,
 };
 use warren_proto::operate_0_4::reply::Kind as Reply;
 use warren_proto::operate_0_4::request::Kind as Request;
@@ -53,6 +53,9 @@ fn encode_request(call: &dyn Any) -> Option<Bytes> {
     if call.downcast_ref::<Move>().is_some_and(|request| request.origin.is_some()) {
         return None;
     }
+    if call.is::<CountConnections>() {
+        return encode_request(&ListConnections::default());
+    }
     Some(wire::Request { kind: Some(request_of(call)?) }.encode_to_vec().into())
 }
 
@@ -74,10 +77,22 @@ fn decode_response<C: Call>(request: &C, reply: Bytes) -> Result<Option<C::Respo
     if let Some(Reply::NotServed(_)) = reply.kind {
         return Ok(None);
     }
-    let response = reply.kind.and_then(|reply| response_of(request, reply)?.downcast::<C::Response>().ok());
+    let response = reply.kind.and_then(|reply| match <dyn Any>::downcast_ref::<CountConnections>(request) {
+        Some(request) => count_listed(request, reply),
+        None => response_of(request, reply),
+    });
+    let response = response.and_then(|response| response.downcast::<C::Response>().ok());
     response
         .map(|response| Some(*response))
         .ok_or_else(|| RequestError::InvalidResponse("unexpected reply".to_owned()))
+}
+
+/// Release 0.4.0 can only list its connections.
+fn count_listed(request: &CountConnections, reply: Reply) -> Option<Box<dyn Any>> {
+    let mut listed = <Vec<ConnectionInfo> as Convert<Reply>>::from_wire(reply)?;
+    listed.retain(|connection| request.user.as_ref().is_none_or(|user| *user == connection.user));
+    let channels = listed.iter().map(|connection| u64::from(connection.channels)).sum();
+    Some(Box::new(ConnectionCounts { connections: listed.len() as u64, channels }))
 }
 
 /// Pairs each call with its variant of the old request.

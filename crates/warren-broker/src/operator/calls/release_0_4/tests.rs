@@ -46,10 +46,25 @@ where
 
 #[test]
 fn requests_have_the_bytes_of_the_release() {
-    let list = ListConnections { detailed: true, queues: Vec::new() };
+    let list = ListConnections { detailed: true, ..ListConnections::default() };
     assert_eq!(encode_request(&list).unwrap()[..], [0x0a, 2, 0x08, 1]);
     assert_eq!(encode_request(&GetFlow {}).unwrap()[..], [0x32, 0]);
     assert_eq!(encode_request(&GetOldPasswordUses {}), None);
+}
+
+#[test]
+fn connections_are_counted_from_the_list_of_the_release() {
+    let connection =
+        |user: &str, channels| ConnectionInfo { user: user.into(), channels, ..ConnectionInfo::default() };
+    let reply = encode_reply(Some(vec![connection("ann", 2), connection("bob", 5)].into_wire()));
+    for (user, connections, channels) in [(None, 2, 7), (Some("ann".to_owned()), 1, 2)] {
+        let request = CountConnections { user };
+        assert_eq!(encode_request(&request), encode_request(&ListConnections::default()));
+        assert_eq!(
+            decode_response(&request, reply.clone()).unwrap(),
+            Some(ConnectionCounts { connections, channels })
+        );
+    }
 }
 
 #[test]
@@ -131,7 +146,10 @@ fn calls_about_clients_round_trip() {
             }),
         }),
     };
-    round_trip(ListConnections { detailed: true, queues: vec![QUEUE] }, vec![connection]);
+    round_trip(
+        ListConnections { detailed: true, queues: vec![QUEUE], ..ListConnections::default() },
+        vec![connection],
+    );
     round_trip(CloseConnection { name: "n".into(), reason: "r".into() }, true);
     for filter in [ConnectionFilter::Vhost("v".into()), ConnectionFilter::User("u".into())] {
         round_trip(CloseConnections { filter, reason: "r".into() }, false);
@@ -148,8 +166,8 @@ fn calls_about_nodes_round_trip() {
         Flow { total: traffic, recent: Traffic::default(), recent_ms: 5, ..Flow::default() },
     );
     round_trip(GetProcessStats {}, ProcessStats { process_id: 1, traffic, ..ProcessStats::default() });
-    round_trip(GetExchangeFlows {}, vec![ExchangeFlow { publish_in: 3, ..ExchangeFlow::default() }]);
-    round_trip(GetVhostFlows {}, vec![VhostFlow { vhost: "/".into(), ..VhostFlow::default() }]);
+    round_trip(GetExchangeFlows::default(), vec![ExchangeFlow { publish_in: 3, ..ExchangeFlow::default() }]);
+    round_trip(GetVhostFlows::default(), vec![VhostFlow { vhost: "/".into(), ..VhostFlow::default() }]);
     round_trip(GetLinkReports {}, vec!["{}".to_owned()]);
     let lags = [None, Some(ShardId(2))].map(|shard| ReplicaLag { shard, node: NodeId(u64::MAX), entries: 3 });
     round_trip(GetNodeStatus {}, NodeStatus { lags: lags.into(), ..NodeStatus::default() });

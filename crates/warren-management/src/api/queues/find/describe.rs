@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use warren_api::{BrowsedMessage, FindResult, RemovedMatch};
 use warren_broker::admin::{
-    ConnectionInfo, Found, HistoryEntry, MessageHolder, Place, QueuedMatch, is_stream,
+    ConnectionInfo, Found, HistoryEntry, ListConnections, MessageHolder, Place, QueuedMatch, is_stream,
 };
 use warren_types::QueueSpec;
 
 use crate::api::ApiRequest;
+use crate::api::clients::detailed;
 use crate::api::clients::peer_address_in;
 use crate::api::queues::browse::describe_message;
 use crate::api::queues::history::{describe_entry, non_empty};
@@ -36,10 +37,14 @@ impl Matches {
             }
             matches.removed.extend(removed.into_iter().map(|entry| (Arc::clone(&spec), entry)));
         }
-        // Listing the consumers involves every connection of the cluster.
-        let mut holders = matches.queued.iter().filter_map(|(_, one, _)| one.location.holder.as_ref());
-        if holders.any(|holder| holder.subscription.is_some()) {
-            matches.connections = api.visible_connections(true).await;
+        let held = matches.queued.iter().filter(|(_, one, _)| {
+            one.location.holder.as_ref().is_some_and(|holder| holder.subscription.is_some())
+        });
+        let mut queues = Vec::from_iter(held.map(|(spec, ..)| spec.id));
+        queues.dedup();
+        if !queues.is_empty() {
+            let request = ListConnections { queues, ..ListConnections::default() };
+            matches.connections = api.visible_listing(detailed(request)).await.value;
         }
         matches
     }
