@@ -102,7 +102,7 @@ async fn forward_inbound(
             let bodies = broker.peers().bodies();
             // The home node sends the publishes again when it reattaches.
             let Some(contents) = bodies.resolve(from, envelope.ids()).await else { return };
-            contents.iter().for_each(|body| bodies.forward(body));
+            bodies.forward(&contents);
             if !envelope.restore(frame.bodies_mut(), contents) {
                 return;
             }
@@ -127,7 +127,7 @@ async fn forward_outbound(
     while responses.recv_many(&mut frames, 64).await > 0 {
         for mut frame in frames.drain(..) {
             let last = frame == LeaderFrame::NotLeader;
-            let envelope = Envelope::omit(frame.bodies_mut(), |body| bodies.reference(to, body));
+            let envelope = Envelope::omit(frame.bodies_mut(), bodies.references(to));
             if outbound.send(frame.encode(&envelope)).await.is_err() {
                 return;
             }

@@ -43,7 +43,7 @@ pub(super) fn wrap(
 impl RemoteSender {
     pub(super) fn encode(&self, mut frame: HomeFrame) -> Rope {
         let bodies = self.cluster.peers().bodies();
-        let mut envelope = Envelope::omit(frame.bodies_mut(), |body| bodies.reference(self.node, body));
+        let mut envelope = Envelope::omit(frame.bodies_mut(), bodies.references(self.node));
         if let (HomeFrame::Request { .. }, QueueHost::Shard(shard)) = (&frame, self.host) {
             envelope.term = self.cluster.raft().latest_term(shard);
         }

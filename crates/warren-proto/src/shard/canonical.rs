@@ -38,6 +38,24 @@ pub(super) fn record(buffer: &Bytes) -> Option<Record> {
     Some(Record { time, ops })
 }
 
+/// See [`Record::visit_bodies`].
+pub(super) fn bodies(buffer: &[u8], mut visit: impl FnMut(usize, &[u8])) -> Option<()> {
+    let mut fields = Fields(buffer);
+    let (_version, _time) = (fields.uint(1)?, fields.uint(2)?);
+    while let Some(op) = fields.required(3) {
+        let Some(mut enqueue) = Fields(op).required(1).map(Fields) else { continue };
+        let (_session, _last_seq) = (enqueue.fixed(1)?, enqueue.uint(2)?);
+        while let Some(mut message) = enqueue.required(3).map(Fields) {
+            message.uint(1)?;
+            (2..=5).try_for_each(|field| message.optional(field).map(drop))?;
+            if let Some(body) = message.required(6) {
+                visit(body.as_ptr().addr() - buffer.as_ptr().addr(), body);
+            }
+        }
+    }
+    Some(())
+}
+
 fn enqueue(buffer: &Bytes, mut fields: Fields<'_>) -> Option<Enqueue> {
     let (session, last_seq) = (SessionId(fields.fixed(1)?), fields.uint(2)?);
     let mut ahead = fields;

@@ -22,6 +22,12 @@ impl Record {
         super::canonical::record(&bytes).map_or_else(|| Self::decode_generated(bytes), Ok)
     }
 
+    /// Passes each non-empty body that the output of [`Record::encode`] enqueues to `visit`, in order and with its
+    /// offset. Nothing is allocated or validated, and bodies in any other encoding may be missed.
+    pub fn visit_bodies(encoded: &[u8], visit: impl FnMut(usize, &[u8])) {
+        super::canonical::bodies(encoded, visit);
+    }
+
     pub(super) fn decode_generated(bytes: Bytes) -> Result<Self, DecodeError> {
         let record = wire::Record::decode(bytes)
             .map_err(|error| DecodeError::Malformed { what: "shard record", reason: error.to_string() })?;

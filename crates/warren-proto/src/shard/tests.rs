@@ -146,6 +146,18 @@ proptest! {
     }
 
     #[test]
+    fn bodies_are_found_without_decoding(record in any_record()) {
+        let (encoded, mut found) = (record.encode(), Vec::new());
+        Record::visit_bodies(&encoded, |start, body| found.push(encoded.slice(start..start + body.len())));
+        let messages = record.ops.into_iter().flat_map(|op| match op {
+            Op::Enqueue(enqueue) => enqueue.messages,
+            _ => Vec::new(),
+        });
+        let bodies = messages.map(|enqueued| enqueued.message.body).filter(|body| !body.is_empty());
+        prop_assert_eq!(found, Vec::from_iter(bodies));
+    }
+
+    #[test]
     fn the_encoding_matches_the_generated_encoder(record in any_record()) {
         let bytes = record.encode();
         let generated = wire::Record::decode(bytes.clone()).unwrap();

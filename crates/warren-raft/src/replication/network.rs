@@ -266,9 +266,7 @@ impl RaftNetworkV2<Types> for Network {
                         steps.apply(&mut request, Instant::now());
                     }
                     if steps.is_some() && bodies.is_active() {
-                        return omitted_bodies::encode(request, |body| {
-                            bodies.reference(node_id(target), body)
-                        });
+                        return omitted_bodies::encode(request, bodies.references(node_id(target)));
                     }
                     wire::encode_append(&request)
                 });

@@ -4,7 +4,7 @@
 
 use bytes::{Bytes, BytesMut};
 use warren_proto::session::BodyId;
-use warren_proto::shard::{Op, Record};
+use warren_proto::shard::Record;
 use warren_rpc::Rope;
 
 use super::wire::{self, Malformed, Reader};
@@ -48,21 +48,16 @@ fn omit(
     gaps: &mut Vec<Gap>,
 ) -> Option<Bytes> {
     let (mut rest, mut copied_to) = (BytesMut::new(), 0);
-    for op in Record::decode(record.clone()).ok()?.ops {
-        let Op::Enqueue(enqueue) = op else { continue };
-        for body in enqueue.messages.iter().map(|enqueued| &enqueued.message.body) {
-            // A decoded body is a slice of the record.
-            let start = body.as_ptr().addr().wrapping_sub(record.as_ptr().addr());
-            if let Some(before) = record.get(copied_to..start).filter(|_| body.len() <= record.len() - start)
-                && let Ok(offset) = u32::try_from(rest.len() + before.len())
-                && let Some(id) = reference(body)
-            {
-                rest.extend_from_slice(before);
-                gaps.push(Gap { entry, offset, body: id });
-                copied_to = start + body.len();
-            }
+    Record::visit_bodies(record, |start, body| {
+        if let Some(before) = record.get(copied_to..start)
+            && let Ok(offset) = u32::try_from(rest.len() + before.len())
+            && let Some(id) = reference(body)
+        {
+            rest.extend_from_slice(before);
+            gaps.push(Gap { entry, offset, body: id });
+            copied_to = start + body.len();
         }
-    }
+    });
     (copied_to > 0).then(|| {
         rest.extend_from_slice(record.get(copied_to..).unwrap_or_default());
         rest.freeze()
@@ -104,7 +99,7 @@ pub(crate) fn fill(request: &mut AppendRequest, gaps: &[Gap], bodies: &[Bytes]) 
 #[cfg(test)]
 mod tests {
     use bytes::Buf;
-    use warren_proto::shard::{Enqueue, EnqueuedMessage};
+    use warren_proto::shard::{Enqueue, EnqueuedMessage, Op};
     use warren_types::{Message, QueueId, SessionId};
 
     use super::*;

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use futures_util::stream;
-use parking_lot::Mutex;
+use futures_util::{FutureExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use warren_proto::session::BodyId;
@@ -23,7 +23,7 @@ use warren_types::NodeId;
 
 use self::frame::BodyFrame;
 use self::received::{HELD_MAX, Received};
-use self::sent::{LIFETIME, Sent};
+use self::sent::{Cursor, LIFETIME, Sent};
 use crate::{Inbound, Rope, RpcError};
 
 /// A reference and its bookkeeping cost about as much as a smaller body.
@@ -32,6 +32,8 @@ const BODY_MIN_BYTES: usize = 256;
 const SAVING_MIN_BYTES: usize = 4096;
 /// The bits of a stream's id that count the streams of one incarnation.
 const STREAM_BITS: u32 = 20;
+/// Maximum number of received frames that are stored before the tasks that wait for bodies are woken.
+const FRAMES_PER_TURN: usize = 1024;
 
 /// The bodies that a node shares with its peers, in both directions.
 #[derive(Debug, Default)]
@@ -53,33 +55,31 @@ impl SharedBodies {
             && body.len().saturating_mul(queues().saturating_sub(1)) >= SAVING_MIN_BYTES
         {
             // A slice would keep the connection's whole read buffer in memory.
-            self.add(body, || Bytes::copy_from_slice(body));
+            self.add(|sent, now| {
+                sent.add(now, &mut Cursor::default(), body, || Bytes::copy_from_slice(body))
+            });
         }
     }
 
-    /// Announces a body that [`Self::resolve`] has returned, and that this node is about to send on.
-    pub fn forward(self: &Arc<Self>, body: &Bytes) {
-        self.add(body, || body.clone());
+    /// Announces the bodies that [`Self::resolve`] has returned, and that this node is about to send on.
+    pub fn forward(self: &Arc<Self>, bodies: &[Bytes]) {
+        let mut cursor = Cursor::default();
+        self.add(|sent, now| {
+            bodies.iter().for_each(|body| sent.add(now, &mut cursor, body, || body.clone()))
+        });
     }
 
-    /// Whether [`Self::reference`] may return an id.
+    /// Whether [`Self::references`] may return an id.
     #[must_use]
     pub fn is_active(&self) -> bool {
         self.is_active.load(Ordering::Relaxed)
     }
 
-    /// Returns an id that a frame to `peer` may carry instead of the body. The peer must resolve it exactly once.
-    #[must_use]
-    pub fn reference(&self, peer: NodeId, body: &[u8]) -> Option<BodyId> {
-        if body.len() < BODY_MIN_BYTES || !self.is_active() {
-            return None;
-        }
-        let mut sent = self.sent.lock();
-        let id = sent.reference(peer, body)?;
-        if sent.has_frames(peer) {
-            self.has_frames.notify_waiters();
-        }
-        Some(id)
+    /// Returns a function for the bodies of one frame to `peer`. It returns an id that the frame may carry instead of a
+    /// body, and that the peer must resolve exactly once. The function may hold a lock until it is dropped.
+    pub fn references(&self, peer: NodeId) -> impl FnMut(&[u8]) -> Option<BodyId> {
+        let mut frame = FrameReferences { bodies: self, peer, sent: None, cursor: Cursor::default() };
+        move |body| frame.reference(body)
     }
 
     /// Waits for the bodies that a frame from `peer` refers to. Returns `None` if one is lost, in which case the
@@ -142,12 +142,25 @@ impl SharedBodies {
                 self.has_received.notify_waiters();
             };
             let mut sweep = tokio::time::interval(HELD_MAX / 4);
-            loop {
+            let mut has_ended = false;
+            while !has_ended {
                 tokio::select! {
                     biased;
                     frame = frames.recv_rope() => {
-                        let Some(frame) = frame.and_then(BodyFrame::decode) else { break };
-                        update(&mut |received| received.on_frame(Instant::now(), stream, frame.clone()));
+                        let ready = std::iter::from_fn(|| frames.recv_rope().now_or_never());
+                        let mut batch: Vec<_> = std::iter::once(frame)
+                            .chain(ready)
+                            .take(FRAMES_PER_TURN)
+                            .map_while(|frame| {
+                                let frame = frame.and_then(BodyFrame::decode);
+                                has_ended = frame.is_none();
+                                frame
+                            })
+                            .collect();
+                        let now = Instant::now();
+                        update(&mut |received| {
+                            batch.drain(..).for_each(|frame| received.on_frame(now, stream, frame));
+                        });
                     }
                     _ = sweep.tick() => update(&mut |received| received.expire(Instant::now())),
                 }
@@ -160,9 +173,9 @@ impl SharedBodies {
         }
     }
 
-    fn add(self: &Arc<Self>, body: &[u8], own: impl FnOnce() -> Bytes) {
+    fn add(self: &Arc<Self>, add: impl FnOnce(&mut Sent, Instant)) {
         let mut sent = self.sent.lock();
-        sent.add(Instant::now(), body, own);
+        add(&mut sent, Instant::now());
         if sent.bytes() > 0 && !self.is_active.swap(true, Ordering::Relaxed) {
             tokio::spawn(Arc::clone(self).expire());
         }
@@ -188,6 +201,31 @@ impl SharedBodies {
                 return frame;
             }
             changed.await;
+        }
+    }
+}
+
+/// Finds the bodies of one frame under one lock, and wakes their sender once when it is dropped.
+struct FrameReferences<'a> {
+    bodies: &'a SharedBodies,
+    peer: NodeId,
+    sent: Option<MutexGuard<'a, Sent>>,
+    cursor: Cursor,
+}
+
+impl FrameReferences<'_> {
+    fn reference(&mut self, body: &[u8]) -> Option<BodyId> {
+        if body.len() < BODY_MIN_BYTES || !self.bodies.is_active() {
+            return None;
+        }
+        self.sent.get_or_insert_with(|| self.bodies.sent.lock()).reference(self.peer, &mut self.cursor, body)
+    }
+}
+
+impl Drop for FrameReferences<'_> {
+    fn drop(&mut self) {
+        if self.sent.take().is_some_and(|sent| sent.has_frames(self.peer)) {
+            self.bodies.has_frames.notify_waiters();
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The receiver's side: a peer's bodies, each until all references to it are resolved. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,9 @@ use super::sent::WINDOW_BYTES;
 /// a peer together, because each broken connection leaves one behind.
 pub(super) const HELD_MAX_BYTES: usize = 4 * WINDOW_BYTES;
 pub(super) const HELD_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of a stream's bodies from the oldest held one on. A body with a lost reference would otherwise keep
+/// the empty slots of all later ones.
+pub(super) const SLOTS_MAX: usize = HELD_MAX_BYTES / super::BODY_MIN_BYTES;
 
 #[derive(Debug)]
 struct Held {
@@ -31,7 +34,8 @@ pub(super) struct Received(BTreeMap<u64, Stream>);
 
 #[derive(Debug, Default)]
 struct Stream {
-    held: BTreeMap<u64, Held>,
+    /// The bodies before `next_number`. The first slot is never empty.
+    held: VecDeque<Option<Held>>,
     bytes: usize,
     next_number: u64,
     has_ended: bool,
@@ -65,7 +69,7 @@ impl Received {
             BodyFrame::Body(body) => {
                 stream.bytes += body.len();
                 let held = Held { body, resolved: 0, references: None, expiry: now + HELD_MAX };
-                stream.held.insert(stream.next_number, held);
+                stream.held.push_back(Some(held));
                 stream.next_number += 1;
                 self.expire(now);
             }
@@ -97,22 +101,31 @@ impl Received {
 
 impl Stream {
     fn expire(&mut self, now: Instant, excess: &mut usize) {
-        while let Some(oldest) = self.held.first_entry()
-            && (oldest.get().expiry <= now || *excess > 0)
+        while let Some(Some(oldest)) = self.held.front()
+            && (oldest.expiry <= now || *excess > 0 || self.held.len() > SLOTS_MAX)
         {
-            let bytes = oldest.remove().body.len();
-            self.bytes -= bytes;
-            *excess = excess.saturating_sub(bytes);
+            *excess = excess.saturating_sub(oldest.body.len());
+            self.remove(0);
         }
     }
 
     fn update(&mut self, number: u64, change: impl FnOnce(&mut Held)) -> Option<Bytes> {
-        let held = self.held.get_mut(&number)?;
+        let first = self.next_number - self.held.len() as u64;
+        let index = usize::try_from(number.checked_sub(first)?).ok()?;
+        let held = self.held.get_mut(index)?.as_mut()?;
         change(held);
-        let body = held.body.clone();
         if held.references.is_some_and(|references| held.resolved >= references) {
-            self.held.remove(&number);
-            self.bytes -= body.len();
+            return self.remove(index);
+        }
+        Some(held.body.clone())
+    }
+
+    fn remove(&mut self, index: usize) -> Option<Bytes> {
+        let body = self.held.get_mut(index)?.take()?.body;
+        self.bytes -= body.len();
+        while self.held.pop_front_if(|slot| slot.is_none()).is_some() {}
+        if self.held.is_empty() {
+            self.held = VecDeque::new();
         }
         Some(body)
     }

@@ -22,6 +22,8 @@ type Key = (usize, u32);
 #[derive(Debug)]
 struct Recent {
     body: Bytes,
+    key: Key,
+    expiry: Instant,
     /// The peers that have the body, each with its id there and the number of references so far.
     copies: Vec<(NodeId, BodyId, u64)>,
 }
@@ -35,20 +37,39 @@ struct Outlet {
     waiting_bytes: usize,
 }
 
+/// The place after the last body that was found. A frame's bodies usually follow each other as they were published, so
+/// only the first one needs a checksum.
 #[derive(Debug, Default)]
-pub(super) struct Sent {
-    recent: HashMap<Key, Recent>,
-    /// The keys of `recent` with their times of expiry, oldest first.
-    order: VecDeque<(Key, Instant)>,
-    /// The number of recent bodies of each length, which spares most other bodies the checksum.
+pub(super) struct Cursor(Option<u64>);
+
+/// The recent bodies, oldest first.
+#[derive(Debug, Default)]
+struct Window {
+    bodies: VecDeque<Recent>,
+    /// The place of the oldest body. Places count all bodies that were ever added.
+    first: u64,
+    places: HashMap<Key, u64>,
+    /// The number of bodies of each length, which spares most other bodies the checksum.
     lengths: HashMap<usize, usize>,
     bytes: usize,
+    #[cfg(test)]
+    checksums: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Sent {
+    recent: Window,
     outlets: BTreeMap<NodeId, Outlet>,
 }
 
 impl Sent {
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.recent.bytes
+    }
+
+    #[cfg(test)]
+    pub(super) fn checksums(&self) -> usize {
+        self.recent.checksums
     }
 
     /// Starts to use a stream that `peer` has accepted.
@@ -63,24 +84,23 @@ impl Sent {
     }
 
     /// Makes a body recent. `own` returns it in a buffer that may be kept.
-    pub(super) fn add(&mut self, now: Instant, body: &[u8], own: impl FnOnce() -> Bytes) {
-        if self.outlets.is_empty() || body.len() > WINDOW_BYTES {
-            return;
+    pub(super) fn add(
+        &mut self,
+        now: Instant,
+        cursor: &mut Cursor,
+        body: &[u8],
+        own: impl FnOnce() -> Bytes,
+    ) {
+        if !self.outlets.is_empty() && body.len() <= WINDOW_BYTES {
+            self.recent.add(now + LIFETIME, cursor, body, own);
+            self.expire(now);
         }
-        let key = (body.len(), crc32fast::hash(body));
-        let Entry::Vacant(place) = self.recent.entry(key) else { return };
-        place.insert(Recent { body: own(), copies: Vec::new() });
-        self.order.push_back((key, now + LIFETIME));
-        *self.lengths.entry(body.len()).or_default() += 1;
-        self.bytes += body.len();
-        self.expire(now);
     }
 
     /// Returns the id under which `peer` has a recent body, and sends the body if that is the first reference.
-    pub(super) fn reference(&mut self, peer: NodeId, body: &[u8]) -> Option<BodyId> {
-        let outlet = self.outlets.get_mut(&peer).filter(|_| self.lengths.contains_key(&body.len()))?;
-        let recent =
-            self.recent.get_mut(&(body.len(), crc32fast::hash(body))).filter(|recent| recent.body == body)?;
+    pub(super) fn reference(&mut self, peer: NodeId, cursor: &mut Cursor, body: &[u8]) -> Option<BodyId> {
+        let outlet = self.outlets.get_mut(&peer)?;
+        let recent = self.recent.find(cursor, body)?;
         if let Some((_, id, references)) =
             recent.copies.iter_mut().find(|(_, id, _)| id.stream == outlet.stream)
         {
@@ -101,19 +121,8 @@ impl Sent {
 
     /// Releases the bodies that are no longer recent.
     pub(super) fn expire(&mut self, now: Instant) {
-        while let Some((key @ (length, _), _)) =
-            self.order.pop_front_if(|(_, expiry)| *expiry <= now || self.bytes > WINDOW_BYTES)
-        {
-            self.bytes -= length;
-            if let Entry::Occupied(mut count) = self.lengths.entry(length) {
-                *count.get_mut() -= 1;
-                if *count.get() == 0 {
-                    count.remove();
-                }
-            }
-            for (peer, id, references) in
-                self.recent.remove(&key).into_iter().flat_map(|recent| recent.copies)
-            {
+        while let Some(expired) = self.recent.pop_expired(now) {
+            for (peer, id, references) in expired.copies {
                 if let Some(outlet) = self.outlets.get_mut(&peer).filter(|outlet| outlet.stream == id.stream)
                 {
                     outlet.frames.push_back(BodyFrame::Release { number: id.number, references });
@@ -134,5 +143,66 @@ impl Sent {
             outlet.waiting_bytes -= body.len();
         }
         Some(frame)
+    }
+}
+
+impl Window {
+    fn add(&mut self, expiry: Instant, cursor: &mut Cursor, body: &[u8], own: impl FnOnce() -> Bytes) {
+        if self.advance(cursor, body).is_some() {
+            return;
+        }
+        let (key, end) = (self.key(body), self.first + self.bodies.len() as u64);
+        let place = *self.places.entry(key).or_insert(end);
+        cursor.0 = Some(place + 1);
+        if place == end {
+            self.bodies.push_back(Recent { body: own(), key, expiry, copies: Vec::new() });
+            *self.lengths.entry(body.len()).or_default() += 1;
+            self.bytes += body.len();
+        }
+    }
+
+    fn find(&mut self, cursor: &mut Cursor, body: &[u8]) -> Option<&mut Recent> {
+        let index = self.advance(cursor, body).or_else(|| {
+            let key = self.lengths.contains_key(&body.len()).then(|| self.key(body))?;
+            cursor.0 = Some(*self.places.get(&key)?);
+            self.advance(cursor, body)
+        })?;
+        self.bodies.get_mut(index)
+    }
+
+    /// Moves the cursor past `body` if that is the next one, and returns its index.
+    fn advance(&self, cursor: &mut Cursor, body: &[u8]) -> Option<usize> {
+        let place = cursor.0?;
+        let index = usize::try_from(place.checked_sub(self.first)?).ok()?;
+        let next: &[u8] = &self.bodies.get(index)?.body;
+        (std::ptr::eq(next, body) || next == body).then(|| {
+            cursor.0 = Some(place + 1);
+            index
+        })
+    }
+
+    fn key(&mut self, body: &[u8]) -> Key {
+        #[cfg(test)]
+        {
+            self.checksums += 1;
+        }
+        (body.len(), crc32fast::hash(body))
+    }
+
+    fn pop_expired(&mut self, now: Instant) -> Option<Recent> {
+        let expired = self.bodies.pop_front_if(|oldest| oldest.expiry <= now || self.bytes > WINDOW_BYTES)?;
+        self.first += 1;
+        self.bytes -= expired.body.len();
+        self.places.remove(&expired.key);
+        if let Entry::Occupied(mut count) = self.lengths.entry(expired.body.len()) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+        if self.bodies.is_empty() {
+            (self.bodies, self.places) = Default::default();
+        }
+        Some(expired)
     }
 }

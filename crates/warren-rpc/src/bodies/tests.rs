@@ -10,8 +10,8 @@ use warren_types::NodeId;
 
 use super::SharedBodies;
 use super::frame::BodyFrame;
-use super::received::{HELD_MAX, HELD_MAX_BYTES, Received};
-use super::sent::{LIFETIME, Sent, WINDOW_BYTES};
+use super::received::{HELD_MAX, HELD_MAX_BYTES, Received, SLOTS_MAX};
+use super::sent::{Cursor, LIFETIME, Sent, WINDOW_BYTES};
 use crate::Inbound;
 
 const PEER: NodeId = NodeId(2);
@@ -21,7 +21,9 @@ const FIRST: BodyId = BodyId { stream: STREAM, number: 0 };
 fn sender(now: Instant, bodies: &[&[u8]]) -> Sent {
     let mut sent = Sent::default();
     sent.open(PEER, STREAM);
-    bodies.iter().for_each(|body| sent.add(now, body, || Bytes::copy_from_slice(body)));
+    bodies
+        .iter()
+        .for_each(|body| sent.add(now, &mut Cursor::default(), body, || Bytes::copy_from_slice(body)));
     sent
 }
 
@@ -42,12 +44,15 @@ fn transfer(now: Instant, sent: &mut Sent, received: &mut Received) -> usize {
 fn a_body_is_sent_once_and_held_until_its_last_reference_is_resolved() {
     let (now, mut received) = (Instant::now(), receiver());
     let mut sent = sender(now, &[b"body"]);
-    let ids = [(); 3].map(|()| sent.reference(PEER, b"body").unwrap());
+    let ids = [(); 3].map(|()| sent.reference(PEER, &mut Cursor::default(), b"body").unwrap());
     assert!(received.awaits(ids[0]));
     assert_eq!(transfer(now, &mut sent, &mut received), 1);
     assert_eq!(received.resolve(ids[0]).unwrap(), "body");
     sent.expire(now + LIFETIME);
-    assert_eq!((sent.reference(PEER, b"body"), transfer(now, &mut sent, &mut received)), (None, 1));
+    assert_eq!(
+        (sent.reference(PEER, &mut Cursor::default(), b"body"), transfer(now, &mut sent, &mut received)),
+        (None, 1)
+    );
     for id in &ids[1..] {
         assert_eq!(received.resolve(*id).unwrap(), "body");
     }
@@ -61,19 +66,55 @@ fn a_different_body_with_the_same_checksum_is_not_shared() {
         [b"one", b"two"].map(|text| [&text[..], &crc32fast::hash(text).to_le_bytes()].concat());
     assert_eq!(crc32fast::hash(&first), crc32fast::hash(&second));
     let mut sent = sender(Instant::now(), &[&first, &second]);
-    assert!(sent.reference(PEER, &first).is_some());
-    assert_eq!(sent.reference(PEER, &second), None);
+    assert!(sent.reference(PEER, &mut Cursor::default(), &first).is_some());
+    assert_eq!(sent.reference(PEER, &mut Cursor::default(), &second), None);
+}
+
+#[test]
+fn only_the_first_of_a_frames_consecutive_bodies_needs_a_checksum() {
+    let bodies = Vec::from_iter((0..100_u64).map(u64::to_le_bytes));
+    let now = Instant::now();
+    let mut sent = sender(now, &Vec::from_iter(bodies.iter().map(|body| &body[..])));
+    let (before, mut added, mut found) = (sent.checksums(), Cursor::default(), Cursor::default());
+    for (number, body) in (0..).zip(&bodies[10..]) {
+        sent.add(now, &mut added, body, || panic!("the body is already recent"));
+        assert_eq!(sent.reference(PEER, &mut found, body), Some(BodyId { stream: STREAM, number }));
+    }
+    assert_eq!(sent.checksums() - before, 2);
+}
+
+#[test]
+fn a_frame_may_skip_repeat_and_reorder_bodies_and_have_others_between_them() {
+    let (now, mut received, mut cursor) = (Instant::now(), receiver(), Cursor::default());
+    let mut sent = sender(now, &[b"a", b"b", b"c", b"d"]);
+    for body in ["a", "x", "b", "d", "d", "long", "c", "a", "c"] {
+        let id = sent.reference(PEER, &mut cursor, body.as_bytes());
+        transfer(now, &mut sent, &mut received);
+        let expected = (body <= "d").then(|| Bytes::from(body));
+        assert_eq!(id.map(|id| received.resolve(id).unwrap()), expected);
+    }
+}
+
+#[test]
+fn a_lost_reference_keeps_a_bounded_number_of_slots() {
+    let (now, mut received) = (Instant::now(), receiver());
+    for number in 0..=SLOTS_MAX as u64 {
+        assert_eq!(received.bytes(), usize::from(number > 0));
+        received.on_frame(now, STREAM, BodyFrame::Body("x".into()));
+        received.on_frame(now, STREAM, BodyFrame::Release { number, references: (number == 0).into() });
+    }
+    assert_eq!((received.bytes(), received.resolve(FIRST)), (0, None));
 }
 
 #[test]
 fn a_new_stream_gets_the_body_again_and_a_peer_without_one_gets_no_reference() {
     let mut sent = sender(Instant::now(), &[b"body"]);
-    assert_eq!(sent.reference(NodeId(3), b"body"), None);
-    assert_eq!(sent.reference(PEER, b"body").unwrap().stream, STREAM);
+    assert_eq!(sent.reference(NodeId(3), &mut Cursor::default(), b"body"), None);
+    assert_eq!(sent.reference(PEER, &mut Cursor::default(), b"body").unwrap().stream, STREAM);
     sent.close(PEER, STREAM);
-    assert_eq!(sent.reference(PEER, b"body"), None);
+    assert_eq!(sent.reference(PEER, &mut Cursor::default(), b"body"), None);
     sent.open(PEER, STREAM + 1);
-    assert_eq!(sent.reference(PEER, b"body").unwrap().stream, STREAM + 1);
+    assert_eq!(sent.reference(PEER, &mut Cursor::default(), b"body").unwrap().stream, STREAM + 1);
     assert_eq!(sent.next_frame(PEER, STREAM + 1), Some(BodyFrame::Body("body".into())));
 }
 
@@ -83,9 +124,9 @@ fn memory_is_bounded_if_the_peer_stops_reading_or_references_are_lost() {
     let mut sent = sender(now, &[]);
     let reference = |sent: &mut Sent, number: u8| {
         let body = Bytes::from(vec![number; WINDOW_BYTES / 4]);
-        sent.add(now, &body, || body.clone());
+        sent.add(now, &mut Cursor::default(), &body, || body.clone());
         assert!(sent.bytes() <= WINDOW_BYTES);
-        sent.reference(PEER, &body)
+        sent.reference(PEER, &mut Cursor::default(), &body)
     };
     assert_eq!((0..10).filter_map(|number| reference(&mut sent, number)).count(), 4);
     for number in 10..40 {
