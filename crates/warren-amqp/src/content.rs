@@ -8,6 +8,9 @@ use crate::error::MethodId;
 use crate::frame::BODY_MAX;
 use warren_message::PropertiesError;
 
+/// Maximum capacity of a body's buffer, as a multiple of the bytes received.
+const GROWTH_FACTOR: usize = 8;
+
 /// A method together with its complete content.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Complete<M> {
@@ -155,12 +158,9 @@ impl<M> Incoming<M> {
             return Ok(Some(Complete { method, properties, body: payload }));
         }
         if body.capacity() - body.len() < payload.len() {
-            // Reserve space for the rest of the message, but at most a few times the size received so far. A
-            // header alone must not make the server allocate the size that it announces.
-            let received = body.len() as u64 + got;
-            let ahead = received.saturating_mul(if body.is_empty() { 8 } else { 1 }).saturating_add(got);
-            let ahead = ahead.min(missing.saturating_add(got));
-            body.reserve_exact(usize::try_from(ahead).unwrap_or_default());
+            let received = body.len() + payload.len();
+            let size = received.saturating_add(usize::try_from(missing).unwrap_or(usize::MAX));
+            body.reserve_exact(body_capacity(received, size) - body.len());
         }
         body.extend_from_slice(&payload);
         if missing == 0 {
@@ -169,6 +169,17 @@ impl<M> Incoming<M> {
         *self = Self::AwaitingBody { method, properties, body, missing };
         Ok(None)
     }
+}
+
+/// Returns the capacity for a body of `size` bytes, of which `received` have arrived. A client must not make the server
+/// allocate a size that it only announces. The steps are counted down from that size, so that the last one is a full
+/// step, and all of them together copy at most a seventh of the body.
+fn body_capacity(received: usize, size: usize) -> usize {
+    let mut capacity = size;
+    while capacity > received.max(1).saturating_mul(GROWTH_FACTOR) {
+        capacity = capacity.div_ceil(GROWTH_FACTOR);
+    }
+    capacity
 }
 
 #[cfg(test)]
@@ -193,5 +204,26 @@ mod tests {
         assert_eq!(incoming.held_bytes(), 100_502);
         let complete = incoming.on_body(Bytes::from(vec![1; 500])).unwrap().unwrap();
         assert_eq!(complete.body, vec![1; 100_500]);
+    }
+
+    #[test]
+    fn growing_the_buffer_copies_a_fraction_of_a_large_body() {
+        let piece = Bytes::from(vec![1; 1 << 12]);
+        for pieces in [2, 9, 80, 81, 300] {
+            let size = pieces * piece.len() as u64;
+            let header = [&[0, 60, 0, 0][..], &size.to_be_bytes(), &[0, 0]].concat();
+            let (mut incoming, mut copied) = (Incoming::Idle, 0);
+            incoming.begin(());
+            assert_eq!(incoming.on_header(&header.into(), u64::MAX), Ok(None));
+            for received in (0..size).step_by(piece.len()) {
+                let before = incoming.held_bytes();
+                let capacity = match incoming.on_body(piece.clone()).unwrap() {
+                    Some(_) => size + 2,
+                    None => incoming.held_bytes(),
+                };
+                copied += if capacity > before { received } else { 0 };
+            }
+            assert!(copied <= size / 7, "{copied} of {size} bytes");
+        }
     }
 }
