@@ -22,6 +22,9 @@
 
 use warren_types::{GroupId, QueueId, SessionId, ShardId};
 
+/// The size of the longest key of a [`KeySpace`].
+const KEY_MAX_BYTES: usize = 25;
+
 /// Decodes the last eight bytes of a key.
 pub(crate) fn last_number(key: &[u8]) -> Option<u64> {
     key.last_chunk::<8>().map(|index| u64::from_be_bytes(*index))
@@ -58,7 +61,9 @@ impl KeySpace {
     /// Returns the first key of this generation. The generation owns all keys from there up to
     /// [`KeySpace::end`].
     pub(crate) fn start(self) -> Vec<u8> {
-        [self.shard.0.to_be_bytes(), self.generation.to_be_bytes()].concat()
+        let mut key = Vec::with_capacity(KEY_MAX_BYTES);
+        key.extend([self.shard.0, self.generation].into_iter().flat_map(u32::to_be_bytes));
+        key
     }
 
     pub(crate) fn end(self) -> Vec<u8> {
