@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use rocksdb::{
@@ -40,6 +40,17 @@ const FREE_SPACE_DIVISOR: u64 = 4;
 /// Free space that is always enough for a compaction to make progress.
 pub(crate) const COMPACTION_FREE_BYTES: u64 = FREE_SPACE_DIVISOR * BLOB_FILE_BYTES;
 
+/// The bounds of the number of flushed files that triggers a compaction. The lower one is RocksDB's default.
+const COMPACTION_FILES_MIN: u64 = 4;
+const COMPACTION_FILES_MAX: u64 = 32;
+/// The size of the tables for which a compaction waits for one flushed file.
+const TABLE_BYTES_PER_FLUSH: u64 = 1 << 20;
+/// The number of flushed files beyond the trigger from which compactions count as behind.
+const BEHIND_FILES: u64 = 6;
+/// The numbers of flushed files at which RocksDB delays and stops writes. The margins are those of its defaults.
+const SLOWDOWN_FILES: i32 = COMPACTION_FILES_MAX as i32 + 16;
+const STOP_FILES: i32 = SLOWDOWN_FILES + 16;
+
 /// The result of a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CompactionOutcome {
@@ -70,6 +81,8 @@ pub(crate) struct Rocks {
     db: Db,
     /// The markers that exist.
     markers: Mutex<Vec<&'static str>>,
+    /// The number of flushed files that currently triggers a compaction.
+    compaction_files: AtomicU64,
     /// Whether there may be deleted bodies that the reclaimer has not counted. These come from before the
     /// last restart, from state that a snapshot replaced, from an aborted snapshot, or from a blob's pieces.
     pub(crate) has_uncounted_garbage: AtomicBool,
@@ -94,7 +107,12 @@ impl Rocks {
             .extend(markers.iter().map(|marker| ColumnFamilyDescriptor::new(*marker, Options::default())));
         let db = Db::open_cf_descriptors(&database_options(options), dir, families)
             .map_err(StoreError::disk("open the database"))?;
-        let rocks = Self { db, markers: Mutex::new(markers), has_uncounted_garbage: AtomicBool::new(true) };
+        let rocks = Self {
+            db,
+            markers: Mutex::new(markers),
+            compaction_files: AtomicU64::new(COMPACTION_FILES_MIN),
+            has_uncounted_garbage: AtomicBool::new(true),
+        };
         rocks.state()?;
         Ok(rocks)
     }
@@ -110,7 +128,12 @@ impl Rocks {
         let families = [ColumnFamilyDescriptor::new(STATE, state)];
         let db = Db::open_cf_descriptors_read_only(&database, dir, families, false)
             .map_err(StoreError::disk("open the database"))?;
-        Ok(Self { db, markers: Mutex::default(), has_uncounted_garbage: AtomicBool::new(false) })
+        Ok(Self {
+            db,
+            markers: Mutex::default(),
+            compaction_files: AtomicU64::new(COMPACTION_FILES_MIN),
+            has_uncounted_garbage: AtomicBool::new(false),
+        })
     }
 
     /// Durably marks the database as one that has streams; see [`STREAMS_MARKER`].
@@ -183,7 +206,28 @@ impl Rocks {
     }
 
     pub(crate) fn flush_state(&self) -> Result<(), StoreError> {
-        self.db.flush_cf(&self.state()?).map_err(StoreError::disk("flush the state"))
+        self.db.flush_cf(&self.state()?).map_err(StoreError::disk("flush the state"))?;
+        // The state is durable either way, and the next flush tries again.
+        if let Err(error) = self.pace_compactions() {
+            tracing::debug!(%error, "failed to adjust the compaction trigger");
+        }
+        Ok(())
+    }
+
+    /// Lets more flushed files accumulate as the tables grow. A checkpoint adds keys to many queues, so the compaction of
+    /// its file rewrites all tables. With a fixed trigger, the cost of filling many queues would be quadratic.
+    fn pace_compactions(&self) -> Result<(), StoreError> {
+        let files = self.number("rocksdb.live-sst-files-size")? / TABLE_BYTES_PER_FLUSH;
+        // Each change writes an options file, so the trigger moves in powers of two.
+        let files = 1_u64 << files.clamp(COMPACTION_FILES_MIN, COMPACTION_FILES_MAX).ilog2();
+        if files != self.compaction_files.load(Ordering::Relaxed) {
+            let value = files.to_string();
+            let options = [("level0_file_num_compaction_trigger", value.as_str())];
+            let set = self.db.set_options_cf(&self.state()?, &options);
+            set.map_err(StoreError::disk("set the compaction options"))?;
+            self.compaction_files.store(files, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Returns the size of the memtables, in bytes.
@@ -191,8 +235,12 @@ impl Rocks {
         self.number("rocksdb.cur-size-all-mem-tables")
     }
 
-    /// Returns the number of flushed files that await their first compaction. Writes stall from 20 on.
-    pub(crate) fn uncompacted_files(&self) -> Result<u64, StoreError> {
+    /// Returns whether so many flushed files await their first compaction that more would soon stall writes.
+    pub(crate) fn is_compaction_behind(&self) -> Result<bool, StoreError> {
+        Ok(self.uncompacted_files()? >= self.compaction_files.load(Ordering::Relaxed) + BEHIND_FILES)
+    }
+
+    fn uncompacted_files(&self) -> Result<u64, StoreError> {
         self.number("rocksdb.num-files-at-level0")
     }
 
@@ -335,6 +383,8 @@ fn state_options(options: &StoreOptions, cache: &Cache) -> Options {
     let mut family = family_options(cache, 16 << 10);
     family.set_write_buffer_size(options.state_memtable_bytes);
     family.set_max_write_buffer_number(3);
+    family.set_level_zero_slowdown_writes_trigger(SLOWDOWN_FILES);
+    family.set_level_zero_stop_writes_trigger(STOP_FILES);
     family.set_target_file_size_base(32 << 20);
     // Limit how much one compaction writes before it deletes its input. The default of 25 files would not fit
     // on a nearly full disk, which is exactly when old keys must be removed.
@@ -398,6 +448,36 @@ mod tests {
         };
         write(&remove, 0..128);
         rocks
+    }
+
+    #[test]
+    fn large_tables_are_not_rewritten_after_every_few_checkpoints() {
+        let dir = tempfile::tempdir().unwrap();
+        let rocks = Rocks::open(dir.path(), &StoreOptions::default()).unwrap();
+        let checkpoint = |positions: std::ops::Range<u32>| {
+            let mut batch = WriteBatch::default();
+            for (queue, position) in
+                positions.flat_map(|position| (0..100).map(move |queue| (queue, position)))
+            {
+                batch.put_cf(&rocks.state().unwrap(), [key(queue), key(position)].concat(), [7; 400]);
+            }
+            rocks.write_state(batch).unwrap();
+            rocks.flush_state().unwrap();
+        };
+        checkpoint(0..450);
+        for position in 450..464 {
+            checkpoint(position..position + 1);
+            assert_eq!(rocks.number("rocksdb.compaction-pending"), Ok(0));
+            assert_eq!(rocks.number("rocksdb.num-running-compactions"), Ok(0));
+        }
+        assert_eq!((rocks.uncompacted_files(), rocks.is_compaction_behind()), (Ok(15), Ok(false)));
+
+        let mut batch = WriteBatch::default();
+        batch.delete_range_cf(&rocks.state().unwrap(), key(0), key(100));
+        rocks.write_state(batch).unwrap();
+        rocks.compact().unwrap();
+        checkpoint(0..1);
+        assert_eq!(rocks.compaction_files.load(Ordering::Relaxed), COMPACTION_FILES_MIN);
     }
 
     #[test]

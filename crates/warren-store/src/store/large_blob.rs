@@ -19,8 +19,6 @@ use crate::replica::checkpoint::put_progress;
 
 /// Pieces are flushed after this many bytes, because the log's next fsync waits for them.
 const FLUSH_BYTES: u64 = 2 << 20;
-/// Pieces are not flushed while this many files await compaction, because more would soon stall every checkpoint.
-const UNCOMPACTED_FILES_MAX: u64 = 10;
 
 const CORRUPT: StoreError = StoreError::CorruptState { group: GroupId::METADATA, what: "a blob's pieces" };
 
@@ -108,7 +106,7 @@ impl BlobWriter {
         self.manifest.pieces += 1;
         self.manifest.bytes += piece.len() as u64;
         self.unflushed_bytes += piece.len() as u64;
-        if self.unflushed_bytes >= FLUSH_BYTES && core.rocks.uncompacted_files()? < UNCOMPACTED_FILES_MAX {
+        if self.unflushed_bytes >= FLUSH_BYTES && !core.rocks.is_compaction_behind()? {
             self.unflushed_bytes = 0;
             let _one_at_a_time = self.store.0.checkpoint.lock();
             core.failure.record_result(core.rocks.flush_state())?;
