@@ -6,6 +6,9 @@ pub struct StoreOptions {
     /// Memory for the recent log entries of all groups, which replication and the apply path read. Entries
     /// that are not on disk yet do not count. Default 8 MiB.
     pub tail_bytes: usize,
+    /// Additional memory for entries that are on disk but not applied yet, and that would otherwise be read back at
+    /// once. Default 24 MiB.
+    pub unapplied_bytes: usize,
     /// Backlog of the log writer, in bytes, at which callers should pause ([`crate::GroupLog::on_capacity`]).
     /// Default 64 MiB.
     pub queue_bytes: usize,
@@ -43,6 +46,7 @@ impl Default for StoreOptions {
     fn default() -> Self {
         Self {
             tail_bytes: 8 << 20,
+            unapplied_bytes: 24 << 20,
             queue_bytes: 64 << 20,
             log_segment_bytes: 16 << 20,
             log_bytes: 1280 << 20,

@@ -466,6 +466,7 @@ pub(crate) fn writer(rocks: Arc<Rocks>, wal: Wal, options: &StoreOptions) -> Wri
         logs: Arc::new(RankedMutex::new(Rank::Logs, BTreeMap::new())),
         written,
         tail_limit: options.tail_bytes,
+        unapplied_limit: options.unapplied_bytes,
         write_progress,
         batch_lock: Mutex::default(),
     }

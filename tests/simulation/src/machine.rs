@@ -274,6 +274,7 @@ impl Machine {
             log_bytes: 4 * self.segment_bytes,
             state_memtable_bytes: 4 << 20,
             tail_bytes: 256 << 10,
+            unapplied_bytes: 32 << 10,
             index_bytes: 0,
             ..StoreOptions::default()
         };

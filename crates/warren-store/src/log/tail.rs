@@ -21,6 +21,15 @@ const RETAINED_EXTRA_MAX_BYTES: usize = 16 << 20;
 /// The number of appended bytes after which a tail retains one byte less.
 const RETAINED_DECAY: usize = 256;
 
+/// The entries that an eviction may remove from a tail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Evictable {
+    /// Those that are on disk and applied.
+    Applied,
+    /// All that are on disk. The others among them will be read back to be applied.
+    Durable,
+}
+
 /// The state of one group's log. The log contains the entries `first..next`, and `tail` caches the most
 /// recent ones.
 #[derive(Debug, Default)]
@@ -34,6 +43,8 @@ pub(crate) struct LogState {
     tail_bytes: usize,
     /// The bytes that the tail retains in addition to [`RETAINED_MIN_BYTES`], because readers lag.
     retained_extra_bytes: usize,
+    /// The index after the last applied entry, or 0 if none has been applied since the start.
+    applied_next: u64,
     /// The index of the first entry that is not on disk yet.
     pub(crate) durable_next: u64,
     /// The number of truncations so far. Used to avoid marking new entries as durable when an fsync completes
@@ -126,27 +137,28 @@ impl LogState {
         before.tail_bytes
     }
 
-    /// Returns the size of the tail entries that are already on disk, in bytes.
-    pub(crate) fn evictable_bytes(&self) -> usize {
-        let undurable = self.next.saturating_sub(self.durable_next.max(self.tail_first()));
-        if undurable == 0 {
-            return self.tail_bytes;
-        }
-        let kept: usize = self
-            .tail
-            .iter()
-            .rev()
-            .take(usize::try_from(undurable).unwrap_or(usize::MAX))
-            .map(entry_bytes)
-            .sum();
-        self.tail_bytes - kept
+    /// Returns the size of the tail's entries that are not applied yet, in bytes.
+    pub(crate) fn unapplied_bytes(&self) -> usize {
+        self.tail_from(self.applied_next).map(entry_bytes).sum()
     }
 
-    /// Evicts about `bytes` of the oldest durable entries from memory. Returns the number of bytes
-    /// freed.
-    pub(crate) fn evict(&mut self, bytes: usize) -> usize {
+    /// Returns the size of the tail's entries in `scope`, in bytes.
+    pub(crate) fn evictable_bytes(&self, scope: Evictable) -> usize {
+        self.tail_bytes - self.tail_from(self.end_of(scope)).map(entry_bytes).sum::<usize>()
+    }
+
+    fn end_of(&self, scope: Evictable) -> u64 {
+        let durable_end = self.durable_next.min(self.next);
+        match scope {
+            Evictable::Applied => durable_end.min(self.applied_next),
+            Evictable::Durable => durable_end,
+        }
+    }
+
+    /// Evicts about `bytes` of the oldest entries in `scope` from memory. Returns the number of bytes freed.
+    pub(crate) fn evict(&mut self, scope: Evictable, bytes: usize) -> usize {
         let mut freed = 0;
-        while freed < bytes && self.tail_first() < self.durable_next.min(self.next) {
+        while freed < bytes && self.tail_first() < self.end_of(scope) {
             match self.tail.pop_front() {
                 Some(entry) => freed += entry_bytes(&entry),
                 None => break,
@@ -158,6 +170,7 @@ impl LogState {
 
     /// Evicts durable entries up to `applied` that are unlikely to be read again. Returns the number of bytes freed.
     pub(crate) fn evict_applied(&mut self, applied: u64) -> usize {
+        self.applied_next = applied.saturating_add(1);
         let (before, retained) = (self.tail_bytes, RETAINED_MIN_BYTES + self.retained_extra_bytes);
         while let Some(entry) = self.tail.pop_front_if(|entry| {
             entry.index.0 <= applied

@@ -14,6 +14,7 @@ use warren_types::GroupId;
 
 use crate::lock::RankedMutex;
 use crate::log::bursts::Bursts;
+use crate::log::tail::Evictable;
 use crate::log::watchdog::{Watchdog, WriteProgress};
 use crate::log::{Log, LogCore, WriteCallback};
 use crate::wal::Record;
@@ -309,6 +310,7 @@ pub(crate) struct Writer {
     pub(crate) logs: Arc<RankedMutex<BTreeMap<GroupId, Arc<Log>>>>,
     pub(crate) written: Arc<WriteStats>,
     pub(crate) tail_limit: usize,
+    pub(crate) unapplied_limit: usize,
     pub(crate) write_progress: Arc<WriteProgress>,
     /// The batch being written. The lock is held from dequeuing the changes until they are written, which
     /// keeps writes in order. The batch is empty between writes.
@@ -362,6 +364,8 @@ impl Writer {
         {
             tracing::error!(%error, "failed to seal the log");
         }
+        // The last entries were not applied yet when they were written.
+        self.shrink_tails();
     }
 
     /// Writes one batch with a single fsync. Writes nothing once the store has failed.
@@ -402,26 +406,28 @@ impl Writer {
         Ok(())
     }
 
-    /// Evicts cached entries, starting with the largest tail, until the total size of all tails is below the
-    /// limit.
+    /// Evicts cached entries until the total size of all tails is below the limit. It starts with the applied entries
+    /// of the largest tail. Entries that are about to be applied have an allowance of their own.
     fn shrink_tails(&self) {
-        let mut over = self.core.tail_bytes.load(Ordering::Relaxed).saturating_sub(self.tail_limit);
+        let over = self.core.tail_bytes.load(Ordering::Relaxed).saturating_sub(self.tail_limit);
         if over == 0 {
             return;
         }
-        // Frees extra memory, so that this does not run after every batch.
-        over += self.tail_limit / 8;
         let logs: Vec<Arc<Log>> = self.logs.lock().values().cloned().collect();
-        let mut sizes = Vec::with_capacity(logs.len());
-        for log in &logs {
-            sizes.push((log.state.lock().evictable_bytes(), log));
-        }
-        sizes.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
-        for (_, log) in sizes {
+        let unapplied: usize = logs.iter().map(|log| log.state.lock().unapplied_bytes()).sum();
+        let mut over = over.saturating_sub(unapplied.min(self.unapplied_limit));
+        // The first pass frees extra memory, so that this does not run after every batch.
+        for (scope, extra) in [(Evictable::Applied, self.tail_limit / 8), (Evictable::Durable, 0)] {
             if over == 0 {
-                break;
+                return;
             }
-            let freed = log.state.lock().evict(over);
+            let mut sizes =
+                Vec::from_iter(logs.iter().map(|log| (log.state.lock().evictable_bytes(scope), log)));
+            sizes.sort_unstable_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+            let mut freed = 0;
+            for (_, log) in sizes {
+                freed += log.state.lock().evict(scope, (over + extra).saturating_sub(freed));
+            }
             self.core.tail_bytes.fetch_sub(freed, Ordering::Relaxed);
             over = over.saturating_sub(freed);
         }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use crate::kit::{G, all, append, crash_image, entry, ignore, open, wait};
 use bytes::Bytes;
 use proptest::prelude::*;
-use warren_store::{CheckpointPart, LogEntry, Store, StoreError, StoreOptions, reports_corruption};
+use warren_store::{CheckpointPart, GroupLog, LogEntry, Store, StoreError, StoreOptions, reports_corruption};
 use warren_types::{GroupId, LogIndex, Term};
 
 /// Writes a checkpoint that allows purging the log up to `applied`.
@@ -80,6 +80,34 @@ fn a_read_is_bounded_in_bytes_but_never_empty() {
     assert_eq!(all(&log).len(), 64);
     // Wait for another write, because the writer shrinks the tail only after reporting the previous one.
     store.sync().unwrap();
+    assert!(log.tail_bytes() <= 16 << 10, "the tail holds {} bytes", log.tail_bytes());
+}
+
+#[test]
+fn entries_stay_in_memory_until_they_are_applied_within_a_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = StoreOptions { tail_bytes: 16 << 10, unapplied_bytes: 64 << 10, ..StoreOptions::default() };
+    let store = Store::open(dir.path(), options).unwrap();
+    let (log, other) = (store.log(G).unwrap(), store.log(GroupId(G.0 + 1)).unwrap());
+    let append = |log: &GroupLog, index, bytes| {
+        append(log, vec![entry(index, vec![1; bytes])]);
+        // The writer shrinks the tails only after reporting a write.
+        store.sync().unwrap();
+    };
+    let is_in_memory = |index| log.read_recent(LogIndex(index), LogIndex(index + 1), 0).is_some();
+    append(&log, 1, 60 << 10);
+    assert!(is_in_memory(1));
+
+    append(&other, 1, 18 << 10);
+    other.evict_applied(LogIndex(1));
+    append(&log, 2, 1);
+    assert!(is_in_memory(1) && other.tail_bytes() == 0, "applied entries leave first");
+
+    append(&log, 3, 30 << 10);
+    assert!(!is_in_memory(1) && is_in_memory(2));
+
+    log.evict_applied(LogIndex(3));
+    append(&log, 4, 1);
     assert!(log.tail_bytes() <= 16 << 10, "the tail holds {} bytes", log.tail_bytes());
 }
 

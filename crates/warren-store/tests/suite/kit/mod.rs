@@ -32,7 +32,13 @@ pub(crate) fn open(dir: &Path) -> Store {
 
 /// Returns options that are small enough for tests to reach the limits.
 pub(crate) fn small() -> StoreOptions {
-    StoreOptions { tail_bytes: 16 << 10, queue_bytes: 1 << 20, index_bytes: 0, ..StoreOptions::default() }
+    StoreOptions {
+        tail_bytes: 16 << 10,
+        unapplied_bytes: 0,
+        queue_bytes: 1 << 20,
+        index_bytes: 0,
+        ..StoreOptions::default()
+    }
 }
 
 /// Copies the files as a crash would leave them. If a compaction finishes during the copy, the copy
