@@ -14,6 +14,11 @@ Figures = dict[str, float]
 
 WARREN, AMQP, ALL = ("warren",), ("warren", "rabbitmq"), ("warren", "rabbitmq", "nats")
 MIB = 1 << 20
+# The figures of an operation. In a case with a size, each is prefixed with the operation's name.
+CPU, SYNCS, PEAK = "CPU per operation, µs", "syncs per operation", "peak memory, MiB"
+TIME, GROWTH = "time per operation, µs", "growth"
+# Follows an operation's name at ten times the usual size.
+TENFOLD = " at 10x"
 
 
 @dataclass(frozen=True)
@@ -41,6 +46,8 @@ class Target:
     at_most: float | None = None
     # A broker or another case. The limit then applies to the ratio to its figure.
     against: str | None = None
+    # Another figure of the same run. The limit then applies to the ratio to it.
+    relative_to: str | None = None
     # Meeting this target counts too.
     alternative: "Target | None" = None
 
@@ -55,6 +62,8 @@ class Case:
     runs: int = 3
     seconds: float = 10
     targets: Sequence[Target] = ()
+    # The usual size of a case that also runs at ten times that. Its table has a line for each operation.
+    size: int | None = None
 
 
 def prefixed(prefix: str, figures: Figures) -> Figures:

@@ -65,6 +65,15 @@ def share_of_limit(bytes_per_second: float) -> float:
     return bytes_per_second * REPLICAS / 1e6 / best
 
 
+def sync_ms() -> float:
+    """The median time of one small write with its sync."""
+    with tempfile.NamedTemporaryFile() as file:
+        file.write(bytes(FILE_BYTES))
+        file.flush()
+        os.fsync(file.fileno())
+        return statistics.median(overwrite(Path(file.name), 0, SMALL_WRITE_BYTES, 0.1)) * 1000
+
+
 def wait_until_idle() -> None:
     """A disk discards the files of an earlier case for a while, which would spoil a baseline."""
 

@@ -115,6 +115,12 @@ def memory_bytes(*nodes: Any, field: str = "VmRSS") -> int:
     return sum(proc_field(node, "status", field) for node in nodes if node.running) * 1024
 
 
+def reset_peak_memory(*nodes: Any) -> None:
+    """Lowers each running node's VmHWM to its resident memory."""
+    for node in filter(lambda node: node.running, nodes):
+        Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")
+
+
 def proc_field(node: Any, file: str, field: str) -> int:
     return int(Path(f"/proc/{node.process.pid}/{file}").read_text().partition(f"\n{field}:")[2].split()[0])
 

@@ -194,12 +194,15 @@ def churn(client: Any, prefix: str, rounds: int) -> None:
                 client.expect(response)
 
 
-def deep(name: str, title: str, backlog: Backlog, written_max: float = 1.3) -> Case:
+def deep(
+    name: str, title: str, backlog: Backlog, written_max: float = 1.3, fill: Target | None = None
+) -> Case:
     targets = [Target(PEAK, at_most=400), Target(WRITTEN, at_most=written_max)]
     if name == BASELINE:
         # The baseline is short, and every ratio depends on it.
         return Case(name, title, backlog, targets=targets)
-    targets += [Target(f"{phase}: {CPU}", at_most=1.5, against=BASELINE) for phase in ("fill", "drain")]
+    targets.append(fill or Target(f"fill: {CPU}", at_most=1.5, against=BASELINE))
+    targets.append(Target(f"drain: {CPU}", at_most=1.5, against=BASELINE))
     return Case(name, title, backlog, runs=1, targets=targets)
 
 
@@ -209,7 +212,13 @@ CASES = [
     deep("backlog-5M", "five million", Backlog()),
     deep("backlog-15M", "15 million", Backlog(15_000_000)),
     deep("backlog-cold", "five million, drained with a cold page cache", Backlog(is_cold=True)),
-    deep("backlog-100-queues", "five million in 100 queues, drained one by one", Backlog(queues=100), 2.2),
+    deep(
+        "backlog-100-queues",
+        "five million in 100 queues, drained one by one",
+        Backlog(queues=100),
+        2.2,
+        Target(f"fill: {CPU}", at_most=2, against="backlog-5M"),
+    ),
     deep("backlog-rebuild", "five million, drained while a node is rebuilt", Backlog(rebuilds_node=True)),
     Case(
         "index-5M",

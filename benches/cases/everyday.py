@@ -4,9 +4,10 @@ import time
 from dataclasses import replace
 from functools import partial
 
+from .. import disk
 from ..brokers.broker import Layout
 from ..brokers.warren import put
-from ..case import AMQP, Case, Figures, Run, prefixed
+from ..case import AMQP, CPU, MIB, PEAK, SYNCS, Case, Figures, Run, Target, prefixed
 from ..clients.go import Phase, start_client, verify_sync_delay
 from .queues import LARGE, Load
 
@@ -21,6 +22,7 @@ PATTERN_TIMEOUT_S, DEPLOYMENT_TIMEOUT_S = 90, 900
 # Far above the use of any case, so that the limits are checked and never reached.
 CONNECTIONS_MAX, QUOTA_BYTES = 100_000, 10**10
 QUOTA_QUEUES, QUOTA_SETTLE_S = 10_000, 3
+COPIES, BEYOND_SYNC = "copies of a body between nodes", "median beyond one sync, ms"
 # The figures that the client reports for some loads.
 REPORTED = {
     "p50_ms": "median, ms",
@@ -45,9 +47,10 @@ def observed(phase: Phase) -> Figures:
 def per_operation(phase: Phase) -> Figures:
     count, usage = phase.report["operations"], phase.usage
     return observed(phase) | {
-        "syncs per operation": usage.syncs / count,
+        SYNCS: usage.syncs / count,
         "bytes between nodes per operation": usage.link_bytes / count,
-        "CPU per operation, µs": usage.cpu_s * 1e6 / count,
+        CPU: usage.cpu_s * 1e6 / count,
+        PEAK: phase.peak_bytes / MIB,
     }
 
 
@@ -71,7 +74,9 @@ def pattern(name: str, sync_ms: int, run: Run) -> Figures:
                 client.run(run.number, WARMUP_S)
             phase = client.run(run.number, run.seconds, sync_ms)[""]
     if name == "fanout-copies":
-        return {"copies of a body between nodes": phase.usage.link_bytes / phase.report["body_bytes"]}
+        return {COPIES: phase.usage.link_bytes / phase.report["body_bytes"]}
+    if name == "transactions":
+        return per_operation(phase) | {BEYOND_SYNC: phase.report["p50_ms"] - sync_ms - disk.sync_ms()}
     return per_operation(phase)
 
 
@@ -139,13 +144,34 @@ TITLES = {
     "services": "an event for three durable queues, at a fixed rate",
     "agents-start": "300 clients start, and declare queues and bindings",
 }
+# These apply on both disks.
+TARGETS = {
+    "rpc-1": [Target("per second", at_least=1, against="rabbitmq")],
+    "rpc-30": [Target("per second", at_least=1.5, against="rabbitmq")],
+    "services": [Target("median, ms", at_most=0.5, against="rabbitmq")],
+    "transactions": [Target(BEYOND_SYNC, at_most=1)],
+}
 PATTERNS = [
     *(
-        Case(f"{name}{suffix}", title, partial(pattern, name, sync_ms), AMQP, seconds=2)
+        Case(
+            f"{name}{suffix}",
+            title,
+            partial(pattern, name, sync_ms),
+            AMQP,
+            seconds=2,
+            targets=TARGETS.get(name, ()),
+        )
         for name, title in TITLES.items()
         for suffix, sync_ms in (("", 0), ("-slow-disk", SYNC_MS))
     ),
-    Case("fanout-copies", "16 KiB to 32 queues", partial(pattern, "fanout-copies", 0), AMQP, seconds=2),
+    Case(
+        "fanout-copies",
+        "16 KiB to 32 queues",
+        partial(pattern, "fanout-copies", 0),
+        AMQP,
+        seconds=2,
+        targets=[Target(COPIES, at_most=10)],
+    ),
     Case(
         "r3-classic-100KiB-slow-disk", "pipelined large messages", partial(large_messages, 3), AMQP, seconds=2
     ),

@@ -127,7 +127,7 @@ HEADERS = (
     "--header lang=py --header task=shop.tasks.send_receipt --header retries=0 --header x-trace=4bf92f35"
 )
 LARGE_TARGETS = (
-    replace(faster(3), alternative=Target(DISK_SHARE, at_least=0.9)),
+    replace(faster(4), alternative=Target(DISK_SHARE, at_least=0.9)),
     Target(CPU, at_most=0.25, against="rabbitmq"),
 )
 LESS_MEMORY = Target("peak memory, MiB", at_most=0.4, against="rabbitmq")
@@ -149,7 +149,7 @@ CASES = [
     quorum("16-queues-one-node", "16 queues, clients on one node", f"{ELSEWHERE} {SIXTEEN}", faster(15)),
     quorum("window-1", "one synchronous publisher", f"{ON_LEADER} --confirm-window 1", faster(4)),
     quorum(
-        "window-1-100-publishers", "100 of them", f"{ON_LEADER} --confirm-window 1 --producers 100", faster(7)
+        "window-1-100-publishers", "100 of them", f"{ON_LEADER} --confirm-window 1 --producers 100", faster(8)
     ),
     quorum("100-a-second", "a fixed rate", f"{ON_LEADER} --rate 100"),
     quorum("1000-a-second", "a fixed rate", f"{ON_LEADER} --rate 1000", LESS_CPU),
@@ -158,7 +158,15 @@ CASES = [
         "fanout-10",
         "a fanout to ten queues; the rate counts deliveries",
         f"--uris {{n1}} {FANOUT}",
-        faster(15),
+        faster(20),
+    ),
+    quorum("fanout-10-440B", "the same with 440 bytes", f"--uris {{n1}} {FANOUT} --size 440", faster(20)),
+    quorum(
+        "fanout-10-520B",
+        "with 520 bytes, which must not fall behind because queues share the body",
+        f"--uris {{n1}} {FANOUT} --size 520",
+        faster(20),
+        Target(RATE, at_least=0.9, against="r3-fanout-10-440B"),
     ),
     quorum(
         "fanout-10-other-node", "the same with clients on another node", f"{ELSEWHERE} {FANOUT}", faster(15)

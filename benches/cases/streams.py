@@ -196,7 +196,11 @@ def of_size(label: str, size: int, *targets: Target) -> list[Case]:
             f"stream-latency-{label}", "1,000 per second, read on each node", partial(latency, size), AMQP, 1
         ),
         Case(
-            f"stream-replay-{label}", "one consumer reads a recent stream", partial(replay, size, 1), AMQP, 1
+            f"stream-replay-{label}",
+            "one consumer reads a recent stream",
+            partial(replay, size, 1),
+            AMQP,
+            targets=targets,
         ),
         Case(f"stream-replay-10-{label}", "ten consumers", partial(replay, size, 10), AMQP, 1),
         Case(

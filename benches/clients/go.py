@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from ..brokers.broker import Broker, Report, require
-from ..meter import Usage, memory_bytes
+from ..meter import Usage, memory_bytes, reset_peak_memory
 
 # Far longer than a confirm takes without the delay.
 PROBE_DELAY_MS, PROBE_S = 40, 0.2
@@ -18,6 +18,7 @@ class Phase:
     report: Report
     usage: Usage
     memory_bytes: int
+    peak_bytes: int
 
 
 class Client:
@@ -32,10 +33,12 @@ class Client:
         while (report := self.receive())["event"] != "ready":
             match report["event"]:
                 case "begin":
+                    reset_peak_memory(*self.broker.nodes)
                     meter = self.broker.meter()
                 case "end":
                     usage, memory = meter.usage(), memory_bytes(*self.broker.nodes)
-                    phases[report["phase"]] = Phase(report["figures"], usage, memory)
+                    peak = memory_bytes(*self.broker.nodes, field="VmHWM")
+                    phases[report["phase"]] = Phase(report["figures"], usage, memory, peak)
                 case "kill":
                     # Takes the node's last reading.
                     meter.usage()
