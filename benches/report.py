@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 
 from .brokers.broker import KINDS, Contender
-from .case import Case, Figures, Target
+from .case import CPU, GROWTH, PEAK, SYNCS, TENFOLD, TIME, Case, Figures, Target
 from .runner import Plan, Results
 
 
@@ -18,6 +18,8 @@ def machine() -> str:
 
 def table(cases: Sequence[Case], plan: Plan, results: Results) -> str:
     contenders = [one for one in plan.contenders if any(one.kind in case.brokers for case in cases)]
+    if all(case.size for case in cases):
+        return operations_table(cases, contenders, results)
     builds = [one for one in contenders if one.binary]
     # Each later build is compared with the first, and the last with the other brokers.
     pairs = [(build, builds[0]) for build in builds[1:]]
@@ -34,6 +36,44 @@ def table(cases: Sequence[Case], plan: Plan, results: Results) -> str:
             label = ""
     header = ["Case", "Figure", *(one.name for one in contenders)]
     header += [*(f"{ours.name} / {theirs.name}" for ours, theirs in pairs), "Target"]
+    return markdown(header, rows)
+
+
+def operations_table(cases: Sequence[Case], contenders: list[Contender], results: Results) -> str:
+    """A line for each operation and contender. A cell has the figure at the usual size, and at ten times."""
+    columns, rows = (CPU, GROWTH, SYNCS, PEAK, TIME), []
+    build = next((one for one in reversed(contenders) if one.binary), None)
+    for case in cases:
+        runs, label = {one: results.runs(case, one) for one in contenders}, f"`{case.name}`"
+        names = [name.split(": ") for some in runs.values() for run in some for name in run]
+        for operation in dict.fromkeys(prefix.removesuffix(TENFOLD) for prefix, _ in names):
+            sizes, title = (operation, operation + TENFOLD), operation
+            others = dict.fromkeys(name for prefix, name in names if prefix in sizes and name not in columns)
+            for one in contenders:
+                cells = {
+                    figure: " → ".join(filter(None, (cell(runs[one], f"{size}: {figure}") for size in sizes)))
+                    for figure in (*columns, *others)
+                }
+                if not cells[CPU]:
+                    continue
+                notes = [f"{figure}: {cells[figure]}" for figure in others if cells[figure]]
+                if one == build:
+                    notes += [
+                        f"{target.figure.removeprefix(operation).lstrip(': ')}: "
+                        + verdict(target, case, cases, one, results)
+                        for target in case.targets
+                        if target.figure.split(": ")[0] in sizes
+                    ]
+                found = (ratios(runs[build], runs[one], f"{size}: {CPU}") for size in sizes if build)
+                ratio = " → ".join(number(statistics.median(some)) for some in found if some and one != build)
+                rows.append(
+                    [label, title, one.name, *map(cells.__getitem__, columns), ratio, "; ".join(notes)]
+                )
+                label = title = ""
+    return markdown(["Case", "Operation", "Broker", *columns, "CPU of the last build / this", "Notes"], rows)
+
+
+def markdown(header: list[str], rows: list[list[str]]) -> str:
     lines = [header, ["---"] * len(header), *rows]
     return "\n".join(f"| {' | '.join(line)} |" for line in lines) if rows else ""
 
@@ -71,6 +111,8 @@ def verdict(target: Target, case: Case, cases: Sequence[Case], build: Contender,
     limit = f"at least {target.at_least:g}" if target.at_least is not None else f"at most {target.at_most:g}"
     if target.against:
         limit += f" times {KINDS.get(target.against) or f'`{target.against}`'}"
+    if target.relative_to:
+        limit += f" times that of '{target.relative_to.split(': ')[0]}'"
     value = judged(target, case, cases, build, results)
     if value is None:
         return f"{limit}: not measured"
@@ -88,7 +130,9 @@ def judged(
     """The value that the limit applies to."""
     runs = results.runs(case, build)
     values = [run[target.figure] for run in runs if target.figure in run]
-    if target.against in KINDS:
+    if target.relative_to:
+        values = [run[target.figure] / run[target.relative_to] for run in runs if run.get(target.relative_to)]
+    elif target.against in KINDS:
         other = Contender(target.against, KINDS[target.against])
         values = ratios(runs, results.runs(case, other), target.figure)
     elif target.against:

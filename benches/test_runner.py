@@ -1,12 +1,13 @@
 """The runner's order of runs, its saved results and its tables, with cases that start no broker."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from .brokers.broker import Contender, InvalidRunError, checked
 from .brokers.pool import Pool
-from .case import ALL, AMQP, Case, Target
+from .case import ALL, AMQP, CPU, Case, Target
 from .cases import GROUPS
 from .report import table
 from .runner import Plan, Results, run_cases
@@ -116,3 +117,16 @@ def test_a_run_with_a_loss_a_stall_or_a_wrong_order_is_invalid(change):
 def test_every_case_has_a_name_of_its_own():
     names = [case.name for cases in GROUPS.values() for case in cases]
     assert len(names) == len(set(names))
+
+
+def test_an_operation_has_a_line_for_each_broker_with_both_sizes():
+    def costs(usual, tenfold):
+        return {f"get: {CPU}": usual, "get: growth": tenfold / usual, f"get at 10x: {CPU}": tenfold}
+
+    targets = [Target("get: growth", at_most=2), Target(f"put: {CPU}", at_most=3, relative_to=f"get: {CPU}")]
+    case = scripted(new=[costs(10, 50) | {f"put: {CPU}": 40}], RabbitMQ=[costs(20, 25)], targets=targets)
+    assert run([replace(case, size=100)])[1][1:] == [
+        ["`case`", "get", "new", "10 → 50", "5", "", "", "", "", "growth: at most 2: **missed** with 5"],
+        ["", "", "RabbitMQ", "20 → 25", "1.25", "", "", "", "0.5 → 2", ""],
+        ["", "put", "new", "40", *[""] * 5, f"{CPU}: at most 3 times that of 'get': **missed** with 4"],
+    ]

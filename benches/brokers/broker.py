@@ -56,16 +56,24 @@ class Layout:
     nodes: int = 3
     # Consecutive runs with this layout use the same cluster.
     is_shared: bool = False
-    # Listeners besides AMQP: "mqtt", "mqtts", "stomp" or "stream". Each node gets an attribute `NAME_port`.
+    # Listeners besides AMQP: the keys of `rabbitmq.PROTOCOLS`. Each node gets an attribute `NAME_port`.
     protocols: tuple[str, ...] = ()
     # Whether `Broker.disk` counts and delays the syncs.
     has_slow_disk: bool = False
     # The delay between nodes.
     round_trip_ms: float = 0
     connections_max: int | None = None
+    # RabbitMQ's plugins besides those of the listeners.
+    plugins: tuple[str, ...] = ()
     # The rest applies only to Warren.
+    # Each run gets a new cluster even if the layout is shared, so that its memory is that of one run.
+    is_fresh: bool = False
     is_encrypted: bool = True
     options: tuple[str, ...] = ()
+
+    @property
+    def has_tls(self) -> bool:
+        return bool({"amqps", "mqtts"} & set(self.protocols))
 
 
 @dataclass

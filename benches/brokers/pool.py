@@ -31,7 +31,7 @@ class Pool:
             self.close()
         with ExitStack() as stack:
             broker = self.shared.get((contender, layout)) or self.start(stack, contender, layout)
-            if layout.is_shared:
+            if layout.is_shared and not (layout.is_fresh and contender.binary):
                 self.shared[contender, layout] = broker
                 self.stack.push(stack.pop_all())
             yield broker

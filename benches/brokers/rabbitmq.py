@@ -33,15 +33,19 @@ PROTOCOLS = {
         "rabbitmq_stream",
         "stream.listeners.tcp.1 = 127.0.0.1:{port}\nstream.advertised_host = 127.0.0.1\n",
     ),
-    # The default, a classic queue, is not replicated.
-    "mqtt": ("rabbitmq_mqtt", "mqtt.listeners.tcp.1 = 127.0.0.1:{port}\nmqtt.durable_queue_type = quorum\n"),
-    "mqtts": (
-        "rabbitmq_mqtt",
-        "mqtt.listeners.ssl.1 = 127.0.0.1:{port}\nmqtt.listeners.tcp = none\n"
-        "ssl_options.verify = verify_none\n"
-        "ssl_options.certfile = /mnt/certificate\nssl_options.keyfile = /mnt/key\n",
-    ),
+    "mqtt": ("rabbitmq_mqtt", "mqtt.listeners.tcp.1 = 127.0.0.1:{port}\n"),
+    "mqtts": ("rabbitmq_mqtt", "mqtt.listeners.ssl.1 = 127.0.0.1:{port}\nmqtt.listeners.tcp = none\n"),
+    "amqps": ("", "listeners.ssl.1 = 127.0.0.1:{port}\n"),
+    "web_mqtt": ("rabbitmq_web_mqtt", "web_mqtt.tcp.ip = 127.0.0.1\nweb_mqtt.tcp.port = {port}\n"),
+    "web_stomp": ("rabbitmq_web_stomp", "web_stomp.tcp.ip = 127.0.0.1\nweb_stomp.tcp.port = {port}\n"),
+    "http": ("rabbitmq_management", "management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {port}\n"),
+    "metrics": ("rabbitmq_prometheus", "prometheus.tcp.ip = 127.0.0.1\nprometheus.tcp.port = {port}\n"),
 }
+TLS_SETTINGS = """\
+ssl_options.verify = verify_none
+ssl_options.certfile = /mnt/certificate
+ssl_options.keyfile = /mnt/key
+"""
 
 
 def start(stack: ExitStack, tools: Tools, directory: Path, layout: Layout) -> Broker:
@@ -51,7 +55,7 @@ def start(stack: ExitStack, tools: Tools, directory: Path, layout: Layout) -> Br
     # Nodes that start together would each create another cookie.
     (directory / ".erlang.cookie").write_text(secrets.token_hex(20))
     (directory / ".erlang.cookie").chmod(0o600)
-    if "mqtts" in layout.protocols:
+    if layout.has_tls:
         shutil.copy(tools.certificate[0], directory / "certificate")
         shutil.copy(tools.certificate[1], directory / "key")
     if routes:
@@ -81,8 +85,14 @@ def configure(node: Process, nodes: list[Process], layout: Layout, epmd_port: in
     for protocol in layout.protocols:
         setattr(node, f"{protocol}_port", port := free_port())
         settings += PROTOCOLS[protocol][1].format(port=port)
+    if layout.has_tls:
+        settings += TLS_SETTINGS
+    # The default, a classic queue, is not replicated.
+    if "mqtt" in layout.protocols and len(nodes) > 1:
+        settings += "mqtt.durable_queue_type = quorum\n"
     (node.directory / f"{node.name}.conf").write_text(settings)
-    (node.directory / "plugins").write_text(f"[{', '.join(PROTOCOLS[one][0] for one in layout.protocols)}].")
+    plugins = [*(PROTOCOLS[one][0] for one in layout.protocols), *layout.plugins]
+    (node.directory / "plugins").write_text(f"[{', '.join(filter(None, plugins))}].")
     ports = {"amqp": node.amqp_port, "http": 0, "epmd": epmd_port, "distribution": node.cluster_port}
     node.variables = rabbitmq.RabbitMQ(ports, node.directory).environment() | {
         "RABBITMQ_NODENAME": f"{node.name}@localhost",
@@ -109,6 +119,6 @@ def has_started(node: Process) -> bool:
     return "completed with" in node.log_path.read_text()
 
 
-def control(node: Process, *arguments: str) -> None:
-    command = rabbitmq.in_root("rabbitmqctl", "-q", *arguments)
-    subprocess.run(command, cwd=node.directory, env=node.variables, stdout=subprocess.DEVNULL, check=True)
+def control(node: Process, *arguments: str, tool: str = "rabbitmqctl") -> str:
+    command = rabbitmq.in_root(tool, "-q", *arguments)
+    return subprocess.check_output(command, cwd=node.directory, env=node.variables, text=True)

@@ -28,10 +28,11 @@ def start(stack: ExitStack, tools: Tools, directory: Path, layout: Layout, binar
         node.options += layout.options
         if layout.has_slow_disk:
             node.variables |= Disk.variables(directory) | {"LD_PRELOAD": str(tools.faultdisk)}
-        for protocol in layout.protocols:
+        # The kit's nodes always listen for HTTP and metrics.
+        for protocol in (one for one in layout.protocols if not hasattr(node, f"{one}_port")):
             setattr(node, f"{protocol}_port", port := free_port())
-            node.options += [f"--{protocol}-listen", f"127.0.0.1:{port}"]
-        if "mqtts" in layout.protocols:
+            node.options += [f"--{protocol.replace('_', '-')}-listen", f"127.0.0.1:{port}"]
+        if layout.has_tls:
             node.options += ["--tls-cert", str(tools.certificate[0]), "--tls-key", str(tools.certificate[1])]
     stack.callback(cluster.destroy)
     wait_until_balanced(cluster.start())

@@ -9,6 +9,7 @@ from . import (
     message_groups,
     million_queues,
     neighbours,
+    operations,
     protocols,
     queues,
     sizing,
@@ -17,6 +18,7 @@ from . import (
 )
 
 GROUPS = {
+    "operations": operations.CASES,
     "queues": queues.CASES,
     "cluster-sizes": queues.CLUSTER_SIZES,
     "patterns": everyday.PATTERNS,
