@@ -17,6 +17,10 @@ class Plan:
     runs: int | None = None
     seconds: float | None = None
     scale: float = 1
+    # A case that fails on this contender continues without it.
+    optional: Contender | None = None
+    # Keeps the saved rounds of a repetition apart from the first ones.
+    label: str = ""
 
     def contenders_of(self, case: Case) -> list[Contender]:
         return [one for one in self.contenders if one.kind in case.brokers]
@@ -45,7 +49,8 @@ class Results:
 
     def key(self, case: Case, number: int) -> str:
         contenders = " ".join(f"{one.name}{one.digest}" for one in self.plan.contenders_of(case))
-        return f"{case.name} {number} {self.plan.seconds_of(case):g}s x{self.plan.scale:g} {contenders}"
+        options = f"{self.plan.seconds_of(case):g}s x{self.plan.scale:g}"
+        return f"{case.name} {self.plan.label}{number} {options} {contenders}"
 
     def has(self, case: Case, number: int) -> bool:
         return self.key(case, number) in self.rounds
@@ -66,9 +71,11 @@ def run_cases(cases: list[Case], plan: Plan, pool: Pool, results: Results) -> li
     failures = []
     for case in cases:
         try:
+            contenders = plan.contenders_of(case)
             for number in plan.rounds_of(case):
                 if not results.has(case, number):
-                    results.save(case, number, run_round(case, number, plan, pool))
+                    results.save(case, number, run_round(case, number, contenders, plan, pool))
+                contenders = [one for one in contenders if len(results.runs(case, one)) > number]
         except Exception as error:
             traceback.print_exc()
             failures.append(f"{case.name} failed: {error}")
@@ -77,10 +84,20 @@ def run_cases(cases: list[Case], plan: Plan, pool: Pool, results: Results) -> li
     return failures
 
 
-def run_round(case: Case, number: int, plan: Plan, pool: Pool) -> dict[str, Figures]:
-    contenders, runs = plan.contenders_of(case), {}
+def run_round(
+    case: Case, number: int, contenders: list[Contender], plan: Plan, pool: Pool
+) -> dict[str, Figures]:
+    runs = {}
     # The order A B B A cancels a steady drift of the machine's speed.
     for contender in reversed(contenders) if number % 2 else contenders:
         progress(f"{case.name}: {contender.name}, run {number + 1} of {len(plan.rounds_of(case))}")
-        runs[contender.name] = case.measure(Run(contender, pool, number, plan.seconds_of(case), plan.scale))
+        try:
+            runs[contender.name] = case.measure(
+                Run(contender, pool, number, plan.seconds_of(case), plan.scale)
+            )
+        except Exception as error:
+            if contender != plan.optional:
+                raise
+            progress(f"{case.name}: {contender.name} cannot run it: {error!r}")
+            pool.close()
     return runs
