@@ -1,9 +1,13 @@
 #!/usr/bin/env bash
 # release.sh COMMIT: builds a release from git history into the cache, unless it is there already.
+# release.sh COMMIT --packaged: builds it as its packages were built, for benchmarks, into releases/COMMIT-packaged.
 set -euo pipefail
 
 commit=$1
-release=${WARREN_CACHE:?}/releases/$commit
+case ${2:-} in
+    '' | --packaged) release=${WARREN_CACHE:?}/releases/$commit${2:+-packaged} ;;
+    *) echo "unknown option: $2" >&2; exit 2 ;;
+esac
 [ ! -x "$release/warren" ] || exit 0
 git cat-file -e "$commit" || { echo "commit $commit is missing: run git fetch --unshallow" >&2; exit 1; }
 echo "building release $commit"
@@ -12,6 +16,17 @@ mkdir -p "$release/source"
 git archive "$commit" | tar -x -C "$release/source"
 changed_patches=$(git diff --no-renames --diff-filter=M --name-only "$commit" -- patches)
 cd "$release/source"
+if [ -n "${2:-}" ]; then
+    # shellcheck source=deploy/package/architectures.sh
+    . deploy/package/architectures.sh
+    export CARGO_TARGET_DIR=$release/source/target
+    deploy/package/compile.sh "$(native_architecture)"
+    # The packages' binary is stripped too.
+    objcopy --strip-unneeded "$CARGO_TARGET_DIR/$(rust_target "$(native_architecture)")/release/warren" "$release/stripped"
+    mv "$release/stripped" "$release/warren"
+    rm -rf "$release/source"
+    exit
+fi
 # The package is in another folder in some releases.
 features=$(grep -rlx --include=Cargo.toml 'name = "warren-features"' tests || true)
 if [[ -n $features && -z $changed_patches ]]; then

@@ -36,6 +36,8 @@ PACKAGE = Part(
     "package", (Command(f"./warren.sh package {ARCHITECTURE}", PYTEST_PASSED),), uses_package=False
 )
 PREVIOUS_RELEASE = Command('tests/operations/upgrade/release.sh "$PREVIOUS_RELEASE"')
+# To release a deliberate trade-off, add `--accept CASE...` until PREVIOUS_RELEASE changes.
+BENCHMARKS = "operations patterns protocols 'r3-*' 'one-*' 'stream-*-1KiB' backlog-500k"
 # A chaos scenario needs about a quarter of a core. Half of the machine is left for the peaks.
 CORES = len(os.sched_getaffinity(0))
 
@@ -64,6 +66,7 @@ ALL = (
     Part("overload", (Command("./warren.sh qualify overload -- --full", PYTEST_PASSED),)),
     Part("shapes", (Command("./warren.sh qualify shapes --", r"^100 shapes passed, 0 failed$"),)),
     Part("compare", (Command("./warren.sh qualify compare --", PYTEST_PASSED),)),
+    Part("speed", (Command(f"./warren.sh qualify speed -- {BENCHMARKS}", r"^[1-9]\d* cases compared"),)),
     Part(
         "scale",
         (

@@ -1,6 +1,6 @@
 # Sourced by warren.sh. `./warren.sh qualify SUITE -- ARGUMENT...` calls the function of that name.
 
-SUITES=(fuzz simulation chaos overload shapes compare kubernetes soak arm64)
+SUITES=(fuzz simulation chaos overload shapes compare speed kubernetes soak arm64)
 
 fuzz() {
     need_cargo
@@ -59,6 +59,17 @@ compare() {
     fi
     MIGRATION_LIVE=1 exec "$CACHE/venv/bin/python" -m pytest -n0 "$ROOT/tests/features/links" \
         -k "rabbit43 or migration_seeds" "${@:2}"
+}
+
+# speed CASE... [OPTION...]: lists the benchmarks in which the packaged binary is worse than the previous release's.
+speed() {
+    local binary=${WARREN_BIN:-$CACHE/package/stage/$(native_architecture)/warren}
+    [ -x "$binary" ] || die "$binary is missing: run ./warren.sh package"
+    need_cargo
+    need python package speed
+    need_profdata
+    tests/operations/upgrade/release.sh "$PREVIOUS_RELEASE" --packaged
+    exec "$CACHE/venv/bin/python" -m benches "$@" --compare --warren "$CACHE/releases/$PREVIOUS_RELEASE-packaged/warren" "$binary"
 }
 
 # kubernetes [-k NAME]: the Helm chart and the Kustomize base on a real Kubernetes, in namespaces of its own.
