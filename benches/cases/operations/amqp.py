@@ -3,7 +3,8 @@
 import os
 import ssl
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
+from pathlib import Path
 from typing import Any
 
 from kit import amqp
@@ -148,9 +149,14 @@ def consumers(trial: Trial, count: int) -> None:
     trial.each("cancel", count, lambda number: publisher.call("basic.cancel", consumer_tag=f"c{number}"))
 
 
+@cache
+def tls_context(authority: Path) -> ssl.SSLContext:
+    return ssl.create_default_context(cafile=authority)
+
+
 def connect_tls(trial: Trial) -> Any:
     client = amqp.Client("127.0.0.1", trial.node.amqps_port, timeout_s=TIMEOUT_S)
-    context = ssl.create_default_context(cafile=trial.broker.tools.authority.path)
+    context = tls_context(trial.broker.tools.authority.path)
     client.socket = context.wrap_socket(client.socket, server_hostname="localhost")
     trial.stack.callback(client.abort)
     return client.login(vhost=trial.vhost)

@@ -40,7 +40,8 @@ def amqp_10(trial: Trial, count: int) -> None:
     sender, receiver = session.sender("/queues/q0"), session.receiver("/queues/q0")
     trial.each("send and settle", count, lambda number: sender.store(message(body(number), durable=True)))
     trial.each("receive with a credit of 1", count, receive)
-    trial.each("attach and detach", count, lambda _: session.receiver("/queues/q0").detach())
+    handle = next(session.handles)
+    trial.each("attach and detach", count, lambda _: session.receiver("/queues/q0", handle=handle).detach())
     trial.each("open and close a connection", few, lambda _: connect().connection.close())
 
 

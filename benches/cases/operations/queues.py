@@ -223,7 +223,7 @@ ROWS = [
     Row("queue-priorities", 2000, "messages", priorities),
     Row(
         "queue-scheduled",
-        10_000,
+        5000,
         "messages",
         scheduled,
         WARREN,

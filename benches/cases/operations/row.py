@@ -49,6 +49,8 @@ class Trial:
     broker: Broker
     vhost: str
     stack: ExitStack
+    # The cluster ends with the trial, which is much quicker than deleting thousands of queues.
+    is_last: bool
     operations: dict[str, Figures] = field(default_factory=dict)
 
     @property
@@ -134,7 +136,8 @@ class Trial:
     def add_vhost(self, name: str) -> str:
         self.api("PUT", f"/vhosts/{name}", {})
         self.api("PUT", f"/permissions/{name}/guest", FULL_ACCESS)
-        self.stack.callback(self.api, "DELETE", f"/vhosts/{name}")
+        if not self.is_last:
+            self.stack.callback(self.api, "DELETE", f"/vhosts/{name}")
         return name
 
     def warren(
@@ -192,15 +195,16 @@ class Row:
         size = max(run.scaled(self.size), min(self.size, SIZE_MIN))
         figures: Figures = {}
         with run.start(self.layout) as broker:
-            usual, tenfold = (self.trial(run, broker, one) for one in (size, 10 * size))
+            usual = self.trial(run, broker, size, is_last=False)
+            tenfold = self.trial(run, broker, 10 * size, is_last=not self.layout.is_shared)
         for name in usual:
             figures |= prefixed(name, usual[name] | {GROWTH: tenfold[name][CPU] / usual[name][CPU]})
             figures |= prefixed(name + TENFOLD, tenfold[name])
         return figures
 
-    def trial(self, run: Run, broker: Broker, size: int) -> dict[str, Figures]:
+    def trial(self, run: Run, broker: Broker, size: int, is_last: bool) -> dict[str, Figures]:
         with ExitStack() as stack:
-            trial = Trial(run, broker, f"bench-{time.time_ns()}", stack)
+            trial = Trial(run, broker, f"bench-{time.time_ns()}", stack, is_last)
             trial.add_vhost(trial.vhost)
             self.work(trial, size)
         return trial.operations
