@@ -22,8 +22,9 @@ def queue_definitions(trial: Trial, names: range) -> list[Table]:
 
 
 def policy(number: int, length: int = 1000) -> Table:
+    """The pattern of every other policy has no prefix, which is harder to index."""
     return {
-        "pattern": f"^q{number}$",
+        "pattern": f"q{number}$" if number % 2 else f"^q{number}$",
         "apply-to": "queues",
         "priority": 0,
         "definition": {"max-length": length},
@@ -49,6 +50,9 @@ def change_one_policy(trial: Trial) -> None:
 def among_queues(trial: Trial, count: int) -> None:
     """Requests whose responses do not grow with the number of queues."""
     add_queues(trial, count)
+    # A queue that has never had a message is much cheaper to count.
+    channel = trial.channel()
+    channel.publish([channel.message(f"q{number}", number) for number in range(count)])
     eventually(lambda: trial.get("/overview")["object_totals"]["queues"] == count, "the queues are counted")
     trial.repeat("overview", lambda: trial.get("/overview")["object_totals"]["queues"] == count)
     trial.repeat("vhosts", lambda: trial.vhost in [vhost["name"] for vhost in trial.get("/vhosts")])
@@ -63,7 +67,7 @@ def among_queues(trial: Trial, count: int) -> None:
     change_one_policy(trial)
     if trial.is_warren:
         trial.repeat("warren publish", lambda: not trial.warren("publish q1 -p VHOST --body x"))
-        require(trial.channel().client.ready(1, "q1"), "the command has published nothing")
+        require(channel.client.ready(1, "q1") > 1, "the command has published nothing")
         trial.repeat("the UI's verdict", lambda: trial.get("/warren/verdict"))
 
 
