@@ -82,6 +82,9 @@ def qualities(trial: Trial, count: int) -> None:
                     received = pool.submit(receive_pipelined, subscriber, many)
                     publish_pipelined(publisher, topic, qos, many)
                     require_all(received.result(), many)
+            subscriber.disconnect()
+            trial.each(f"QoS {qos}, only the publish", count, lambda n: publisher.store(topic, body(n), qos))
+            require_all(receive_pipelined(connect(trial, f"s{qos}", True), count), count)
 
 
 def broadcast(trial: Trial, count: int) -> None:
