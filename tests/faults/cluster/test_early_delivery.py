@@ -1,5 +1,6 @@
 """Deliveries while no disk syncs, and the failures that follow them."""
 
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -10,6 +11,8 @@ from kit.wait import eventually
 from .test_disk import with_faulty_disk
 
 pytestmark = pytest.mark.limit(240)
+
+FILLERS = 16
 
 
 def with_faulty_disks(cluster):
@@ -128,6 +131,11 @@ def test_a_killed_leader_causes_no_duplicate_and_a_late_ack_settles_its_own_mess
 
         for node in cluster.nodes:
             node.set_disk("sync-hang")
+        # A leader has at most eight records in flight, so the later messages reach no follower.
+        for _ in range(FILLERS):
+            publisher.publish(1, "", "jobs", b"filler")
+            consumer.send(1, "basic.ack", delivery_tag=consumer.expect("basic.deliver", 1).delivery_tag)
+            time.sleep(0.01)
         for body in (b"acked", b"acked late", b"requeued"):
             publisher.publish(1, "", "jobs", body)
         acked, late, requeued = consumer.deliveries(3)
@@ -137,7 +145,7 @@ def test_a_killed_leader_causes_no_duplicate_and_a_late_ack_settles_its_own_mess
         for node in cluster.nodes:
             node.set_disk("well")
 
-        while publisher.expect("basic.ack", 1).delivery_tag < 4:
+        while publisher.expect("basic.ack", 1).delivery_tag < 4 + FILLERS:
             pass
         publisher.publish(1, "", "jobs", b"next")
         assert consumer.expect("basic.deliver", 1).body == b"next"
@@ -147,4 +155,7 @@ def test_a_killed_leader_causes_no_duplicate_and_a_late_ack_settles_its_own_mess
         consumer.close()
         reader = connect(cluster.running()[0])
         eventually(lambda: reader.ready(1, "jobs") == 2, "both unacknowledged messages are back")
+        # The gap in the positions proves that the records were lost.
+        first, _ = cluster.ask("/api/warren/queues/%2F/jobs/messages")["messages"]
+        assert first["position"] > 4 + FILLERS
         assert reader.get_all(1, "jobs") == [b"requeued", b"next"]

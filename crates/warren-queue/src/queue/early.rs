@@ -149,7 +149,6 @@ impl Queue {
         self.lanes.uses_delivered_marks()
             && lane.mark_proposed >= lane.predicted.max(lane.next)
             && !self.delivers_early()
-            && !self.schedule.is_grouped()
     }
 
     /// Moves the delivered mark beyond the tail while the consumers keep up. Otherwise it takes that reservation back

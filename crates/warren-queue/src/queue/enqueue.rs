@@ -160,6 +160,12 @@ impl Queue {
             }
             let lane = self.lanes.get_mut(LaneId::DEFAULT);
             lane.tail_at_reservation = before(lane.predicted);
+            // The queue may have delivered early until it got its groups.
+            let tail = before(lane.predicted.max(lane.next));
+            if lane.mark_proposed > tail {
+                lane.lower_mark(tail);
+                ops.push(Op::Unreserve { queue: id, after: lane::stored(tail) });
+            }
             return;
         }
         let mut capacity = self.consumers.capacity(1 << 16).saturating_add(self.consumers.get_count());

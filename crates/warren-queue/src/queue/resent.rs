@@ -6,6 +6,7 @@
 
 use warren_types::{Position, PositionRange, SessionId};
 
+use super::lane::Lanes;
 use super::{Cache, Holder, Queue};
 use crate::lane::LaneId;
 use crate::scheduler::Status;
@@ -47,6 +48,10 @@ impl Resent {
     }
 }
 
+fn is_deliverable(lanes: &Lanes, position: Position) -> bool {
+    lanes.get(LaneId::at(position)).is_some_and(|lane| position <= lane.loaded_to.min(lane.mark))
+}
+
 impl Queue {
     /// Notes a resent publish whose record is being built. Returns true if the record must raise the delivered mark to it.
     pub(crate) fn expect_resent(&mut self, position: Position, size: u32) -> bool {
@@ -66,16 +71,19 @@ impl Queue {
         !self.resent.is_empty()
     }
 
+    /// Whether a resent publish is about to be withheld, or its client may be about to return it.
+    pub(crate) fn is_relocating(&self) -> bool {
+        self.resent.blocks_deliveries()
+            || self.resent.positions().any(|position| is_deliverable(&self.lanes, position))
+    }
+
     /// Withholds the resent publishes that could otherwise be delivered next. Returns true if there were any.
     #[inline]
     pub(crate) fn withhold_resent(&mut self, cache: &mut Cache) -> bool {
         if self.resent.is_empty() {
             return false;
         }
-        let is_due = |(position, _): &mut (Position, u32)| {
-            let lane = self.lanes.get(LaneId::at(*position));
-            lane.is_some_and(|lane| *position <= lane.loaded_to.min(lane.mark))
-        };
+        let is_due = |(position, _): &mut (Position, u32)| is_deliverable(&self.lanes, *position);
         let due = self.resent.update(|pending| Vec::from_iter(pending.messages.extract_if(.., is_due)));
         for &(position, size) in &due {
             self.lanes.at(position).serve_out_of_order(position);

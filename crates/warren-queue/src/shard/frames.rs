@@ -187,7 +187,7 @@ impl HostLeader {
             };
             let SessionPublish { queues, message, .. } = publish;
             if let Some(sent_to) = sent_to.filter(|_| !self.config.has_bug(TakeoverBug::ForgetResends)) {
-                self.resends.on_resent(PublishKey { session: id, seq }, sent_to, &queues);
+                self.resends.on_resent(PublishKey { session: id, seq }, sent_to, &queues, &message);
             }
             // A publish without destination queues needs no storage. Only its sequence number is recorded,
             // not its body.

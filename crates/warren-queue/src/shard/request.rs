@@ -150,10 +150,12 @@ impl HostLeader {
             SessionRequest::Info { queue, .. }
             | SessionRequest::Declare { queue, .. }
             | SessionRequest::Purge { queue, .. }
-            | SessionRequest::CheckDelete { queue, .. } => self
-                .queues
-                .get(queue)
-                .is_some_and(|queue| !queue.inventory.withheld().is_empty() || queue.is_briefly_loading()),
+            | SessionRequest::CheckDelete { queue, .. } => {
+                self.awaits_resends(*queue)
+                    || self.queues.get(queue).is_some_and(|queue| {
+                        !queue.inventory.withheld().is_empty() || queue.is_briefly_loading()
+                    })
+            }
             SessionRequest::List => {
                 self.phase.is_taking_over()
                     && self.queues.values().any(|queue| !queue.inventory.withheld().is_empty())

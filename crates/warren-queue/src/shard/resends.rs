@@ -5,12 +5,14 @@
 //! those publishes are stored in one lane, in case this leader fails too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
+use warren_message::scheduling::delivery_time;
 use warren_proto::session::{EarlyClaim, LeaderFrame, Location};
 use warren_proto::shard::{
     Gap, Op, OpeningState, PublishKey, Resends, ResentMessage, SettleReason, StoredMessage,
 };
-use warren_types::{NodeId, Position, PositionRange, QueueId, SessionId, UnixMillis};
+use warren_types::{Message, NodeId, Position, PositionRange, QueueId, SessionId, UnixMillis};
 
 use super::HostLeader;
 use super::used_settings::SHARD;
@@ -106,16 +108,17 @@ impl ResendTracker {
     }
 
     /// Notes a publish that was first sent to the leader that had opened at `sent_to`, and is now admitted to `queues`.
-    pub(super) fn on_resent(&mut self, key: PublishKey, sent_to: u64, queues: &[QueueId]) {
+    pub(super) fn on_resent(&mut self, key: PublishKey, sent_to: u64, queues: &[QueueId], message: &Message) {
         for (id, lane) in queues.iter().copied().map(LaneId::split) {
             let Some(gap) = self.gaps.get(&id).filter(|gap| lane.is_ready() && sent_to < gap.opened_at)
             else {
                 continue;
             };
-            // Early deliveries are in order, so only a session's first publishes can be among them.
+            // Early deliveries are in order, so only a session's first publishes can be among them. A scheduled one
+            // may have had no position, because it was not due then.
             let count = self.counts.entry((id, key.session)).or_default();
             if *count < gap.positions {
-                *count += 1;
+                *count += u64::from(delivery_time(message).is_none());
                 self.admitted.insert((id, key));
             }
         }
@@ -234,6 +237,17 @@ impl HostLeader {
         }
     }
 
+    /// Whether messages that clients have received are about to enter a queue again. A count or a purge must include them.
+    pub(super) fn awaits_resends(&self, id: QueueId) -> bool {
+        let is_arriving = |key: PublishKey| {
+            let session = self.sessions.get(&key.session);
+            self.phase.is_taking_over()
+                || session.is_some_and(|session| session.key.is_some() && session.applied_seq < Some(key.seq))
+        };
+        self.resends.claims.range(copies_in(id, id)).any(|((_, key), _)| is_arriving(*key))
+            || self.queues.get(&id).is_some_and(|queue| queue.is_relocating())
+    }
+
     /// Resolves the claims whose publishes were stored elsewhere or never will be, and drops the lane once no node can
     /// need it.
     pub(super) fn maintain_resends(&mut self, now: UnixMillis, outputs: &mut Vec<Output>) {
@@ -258,8 +272,7 @@ impl HostLeader {
     }
 
     fn resolve_claims(&mut self, first: QueueId, last: QueueId, outputs: &mut Vec<Output>) {
-        let last_key = PublishKey { session: SessionId(u64::MAX), seq: u64::MAX };
-        let claims = self.resends.claims.range((first, PublishKey::default())..=(last, last_key));
+        let claims = self.resends.claims.range(copies_in(first, last));
         let mut located: BTreeMap<(SessionId, QueueId), Vec<Location>> = BTreeMap::new();
         for (copy @ (id, key), (session, position)) in
             Vec::from_iter(claims.map(|(copy, claim)| (*copy, *claim)))
@@ -297,6 +310,10 @@ impl HostLeader {
             Some(_) | None => !self.resends.absent.is_empty(),
         }
     }
+}
+
+fn copies_in(first: QueueId, last: QueueId) -> RangeInclusive<Copy> {
+    (first, PublishKey::default())..=(last, PublishKey { session: SessionId(u64::MAX), seq: u64::MAX })
 }
 
 fn load(after: Position) -> Output {

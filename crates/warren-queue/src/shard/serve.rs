@@ -82,8 +82,9 @@ impl HostLeader {
             }
         }
         // A consumer that has not been reported yet, or is blocked until the claims arrive, may be waiting too.
-        let may_have_consumer = self.phase.is_reattaching()
-            && (!queue.consumers.has_capacity() || !queue.inventory.withheld().is_empty())
+        let may_have_consumer = (queue.is_relocating()
+            || (self.phase.is_reattaching()
+                && (!queue.consumers.has_capacity() || !queue.inventory.withheld().is_empty())))
             && queue.may_expire();
         if !queue.keeps_new_messages_for_read(now) && !queue.lanes.waits_for_mark() && !may_have_consumer {
             queue.mark_examined();

@@ -1,13 +1,15 @@
 //! Deliveries before the commit. `pair::early` covers the failures that follow one.
 
-use warren_proto::session::{Attach, EarlyClaim, HomeFrame, LeaderFrame, Location, Resend};
+use warren_proto::session::{Attach, EarlyClaim, HomeFrame, LeaderFrame, Location, Resend, SessionRequest};
 use warren_proto::shard::{Op, PublishKey};
 use warren_queue::LeaderConfig;
+use warren_types::groups::GroupLimits;
 use warren_types::{
     AMQPValue, Message, NodeId, Position, QueueId, QueueSettings, SessionId, SessionPublish, SubscriptionId,
 };
 
 use crate::delayed::delayed_publish;
+use crate::groups::grouping;
 use crate::kit::{Directory, Harness, Q, config, consumer, held, message, range};
 
 const NONE: [&str; 0] = [];
@@ -54,12 +56,12 @@ fn resend(harness: &mut Harness, texts: &[&str]) {
     harness.publish(1, texts);
 }
 
-/// Attaches session 2, whose consumer holds the first publish of session 1.
-fn claim_first(harness: &mut Harness) {
+/// Attaches session 2, whose consumer holds a publish of session 1 at the first position.
+fn claim(harness: &mut Harness, seq: u64) {
     attach(harness, 2, |attach| {
         attach.subscriptions.push(consumer(1, 0));
         attach.held.push(held(Some(1), &[range(1, 1)]));
-        let key = PublishKey { session: SessionId(1), seq: 1 };
+        let key = PublishKey { session: SessionId(1), seq };
         attach.early.push(EarlyClaim { queue: Q, position: Position(1), key });
     });
 }
@@ -201,7 +203,7 @@ fn a_claim_takes_the_resent_publish_in_either_order_and_after_another_failover()
         harness.hold = false;
         harness.fail_over(0, &[1, 2]);
         if claims_first {
-            claim_first(&mut harness);
+            claim(&mut harness, 1);
         }
         resend(&mut harness, &["a", "b"]);
         if fails_again {
@@ -209,7 +211,7 @@ fn a_claim_takes_the_resent_publish_in_either_order_and_after_another_failover()
             attach(&mut harness, 1, |_| {});
         }
         if !claims_first {
-            claim_first(&mut harness);
+            claim(&mut harness, 1);
         }
         let moved_to = harness.store.live(Q).first().copied();
         assert!(moved_to > Some(Position(2)), "{moved_to:?}");
@@ -240,7 +242,7 @@ fn a_claim_ends_once_the_publishers_node_has_restarted() {
     harness.publish(1, &["a"]);
     harness.hold = false;
     harness.fail_over(0, &[1, 2]);
-    claim_first(&mut harness);
+    claim(&mut harness, 1);
     harness.wait(harness.config.claim_limit_ms);
     assert_eq!((located(&mut harness).len(), harness.store.live(RESENDS_LANE).len()), (0, 1));
     harness.attach(3, 101, 1);
@@ -284,4 +286,66 @@ fn a_queue_without_consumers_gives_its_reservation_back() {
     harness.frame(2, HomeFrame::Unsubscribe { subscription: SubscriptionId(1) });
     harness.wait(harness.config.sweep_interval_ms);
     assert!(harness.ops().any(|op| *op == Op::Unreserve { queue: Q, after: Position(0) }));
+}
+
+#[test]
+fn a_queue_that_gets_groups_gives_its_reservation_back() {
+    let mut harness = stalled(config(), early(), 0);
+    harness.hold = false;
+    harness.configure(QueueSettings {
+        grouping: Some(grouping("user", GroupLimits::default(), false)),
+        ..early()
+    });
+    harness.wait(harness.config.sweep_interval_ms);
+    assert_eq!(harness.obstacle(), None);
+    assert!(harness.ops().any(|op| *op == Op::Unreserve { queue: Q, after: Position(0) }));
+}
+
+#[test]
+fn scheduled_messages_that_fall_due_in_a_failover_do_not_hide_an_early_delivery() {
+    let mut harness = stalled(config(), early(), 1);
+    let due = AMQPValue::LongLongInt(harness.now.0.cast_signed() + 500);
+    let properties = warren_message::with_header(&[0, 0], "x-opt-delivery-time", Some(&due));
+    let mut messages = vec![Message { properties, ..message("scheduled") }; 100];
+    messages.push(message("a"));
+    harness.publish_messages(1, messages.clone());
+    assert_eq!(harness.delivered(2, 1), ["a"]);
+    harness.hold = false;
+    harness.fail_over(0, &[1, 2]);
+    harness.wait(500);
+    claim(&mut harness, 101);
+    attach(&mut harness, 1, |attach| attach.resends.push(Resend { up_to_seq: 101, opened_at: 0 }));
+    harness.publish_messages(1, messages);
+    let last = harness.store.live(Q).last().copied();
+    assert_eq!(located(&mut harness), [Location { position: Position(1), moved_to: last }]);
+}
+
+#[test]
+fn a_ttl_of_0_does_not_expire_a_message_while_a_delivery_moves() {
+    let mut harness = stalled(config(), QueueSettings { message_ttl_ms: Some(0), ..early() }, 0);
+    harness.publish(1, &["a"]);
+    harness.hold = false;
+    harness.fail_over(0, &[1, 2]);
+    claim(&mut harness, 1);
+    resend(&mut harness, &["a"]);
+    harness.publish(1, &["b"]);
+    harness.wait(5);
+    harness.frame(2, HomeFrame::Relocated { queue: Q });
+    assert_eq!(harness.delivered(2, 1), ["b"]);
+}
+
+#[test]
+fn a_purge_removes_an_early_delivery_that_was_returned_before_it() {
+    let mut harness = stalled(config(), early(), 1);
+    harness.publish(1, &["a"]);
+    harness.hold = false;
+    harness.fail_over(0, &[1, 2]);
+    claim(&mut harness, 1);
+    harness.frame(2, HomeFrame::Unsubscribe { subscription: SubscriptionId(1) });
+    assert_eq!(harness.request(2, SessionRequest::Purge { queue: Q, user: "ops".into() }), None);
+    resend(&mut harness, &["a"]);
+    let moved_to = harness.store.live(Q)[0].0;
+    harness.return_deliveries(2, &[range(moved_to, moved_to)], false, true);
+    harness.frame(2, HomeFrame::Relocated { queue: Q });
+    assert_eq!(harness.store.live(Q), []);
 }
