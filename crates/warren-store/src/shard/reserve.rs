@@ -18,6 +18,10 @@ impl ShardState {
     }
 
     pub(super) fn skip(&mut self, id: QueueId, up_to: Position) {
+        // A stream's offsets have no gaps.
+        if self.streams.contains_key(&id) {
+            return;
+        }
         let queue = self.queue_mut(id);
         queue.meta.next = queue.meta.next.max(up_to.0.saturating_add(1));
     }
