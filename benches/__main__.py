@@ -74,7 +74,7 @@ def print_list() -> None:
     for group, cases in GROUPS.items():
         print(group)
         for case in cases:
-            print(f"  {case.name:<32}{case.title} [{', '.join(case.brokers)}]")
+            print(f"  {case.name:<31} {case.title} [{', '.join(case.brokers)}]")
 
 
 def main() -> None:
