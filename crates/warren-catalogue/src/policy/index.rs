@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::literals::Literals;
 
 /// The names of policies, each under one text that its pattern requires. The choice of that text depends on the order
-/// of insertion, but affects only how many patterns are tried in vain.
+/// of insertion, but affects only how many patterns are tried and fail.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PolicyIndex {
     whole_names: Texts,
