@@ -8,7 +8,7 @@
 //!
 //! PUBCOMP does not wait until the log has dropped the message, so a later connection may find one that is complete. If
 //! the client repeats its PUBREL, the queues drop the copy by its publish ID. If it sends a PUBLISH, that replaces the
-//! message: a client never repeats a PUBLISH after its PUBREL, so the stored one is either complete or was never routed.
+//! message: MQTT forbids repeating a PUBLISH after its PUBREL, so the stored one is either complete or was never routed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
