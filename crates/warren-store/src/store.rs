@@ -8,6 +8,7 @@ mod held_entries;
 pub(crate) mod large_blob;
 mod page_cache;
 pub(crate) mod scrub;
+mod shard_bytes;
 mod sparse_files;
 
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use warren_types::{Position, PositionRange};
 
 use super::archived::Archived;
 use super::ranges::RangeSet;
-use super::runs::{Run, Runs};
+use super::runs::{MESSAGE_WEIGHT, Run, Runs};
 
 /// A queue's stored metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +78,11 @@ impl Queue {
         self.live += u64::from(run.live);
         self.live_bytes += run.live_bytes();
         self.runs.push(run);
+    }
+
+    /// Returns the sum of the runs' weights, including the archived messages; see [`Run::weight`].
+    pub(crate) fn weight(&self) -> u64 {
+        self.live_bytes + self.live * MESSAGE_WEIGHT
     }
 
     /// Returns the log entry that contains the message at `position`, if the message is live.

@@ -50,9 +50,15 @@ impl Page {
 pub(super) struct Locations {
     /// The pages by their first index. None is empty.
     pages: BTreeMap<u64, Box<Page>>,
+    /// The total size of the records.
+    bytes: u64,
 }
 
 impl Locations {
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub(super) fn get(&self, index: u64) -> Option<Location> {
         self.pages.get(&page_start(index))?.get(index % PAGE_ENTRIES)
     }
@@ -61,7 +67,9 @@ impl Locations {
     pub(super) fn insert(&mut self, index: u64, location: Location) -> Option<Location> {
         let empty = || Box::new(Page { known: 0, slots: [Location::default(); _] });
         let page = self.pages.entry(page_start(index)).or_insert_with(empty);
-        page.replace(index % PAGE_ENTRIES, Some(location))
+        let previous = page.replace(index % PAGE_ENTRIES, Some(location));
+        self.bytes = self.bytes + location.bytes() - previous.map_or(0, |previous| previous.bytes());
+        previous
     }
 
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = (u64, Location)> {
@@ -77,7 +85,10 @@ impl Locations {
     /// Removes the locations of a range of entries, and passes each to `removed`.
     pub(super) fn remove(&mut self, indexes: Range<u64>, mut removed: impl FnMut(Location)) {
         let emptied = self.pages.extract_if(page_starts(&indexes), |start, page| {
-            slots(*start, &indexes).filter_map(|slot| page.replace(slot, None)).for_each(&mut removed);
+            for location in slots(*start, &indexes).filter_map(|slot| page.replace(slot, None)) {
+                self.bytes -= location.bytes();
+                removed(location);
+            }
             page.known == 0
         });
         emptied.for_each(drop);
@@ -121,6 +132,7 @@ mod tests {
                     prop_assert_eq!(removed, Vec::from_iter(expected.map(|(_, location)| location)));
                 }
                 prop_assert_eq!(locations.get(from), map.get(&from).copied());
+                prop_assert_eq!(locations.bytes(), map.values().map(Location::bytes).sum::<u64>());
                 prop_assert!(locations.iter().rev().eq(map.clone().into_iter().rev()));
                 let within = map.clone().into_iter().filter(|(index, _)| (to..from).contains(index));
                 prop_assert!(locations.range(to..from).eq(within));

@@ -321,6 +321,11 @@ impl Wal {
         Ok(FrozenLog { group, locations })
     }
 
+    /// Returns the total size of a group's entries, in bytes.
+    pub(crate) fn group_bytes(&self, group: GroupId) -> u64 {
+        self.shared.lock().groups.groups.get(&group).map_or(0, |found| found.locations.bytes())
+    }
+
     /// Returns the free space on the log's disk, in bytes.
     pub(crate) fn free_bytes(&self) -> Result<u64, StoreError> {
         self.dir.free_bytes().map_err(StoreError::io("query the free disk space"))

@@ -108,6 +108,11 @@ impl SegmentStore {
         })
     }
 
+    /// Returns the size of the segments that the streams still need, with their indexes.
+    pub(crate) fn needed_bytes(&self) -> u64 {
+        self.by_stream.values().flatten().map(|segment| segment.length + segment.index_length).sum()
+    }
+
     /// Iterates over all segments that have files.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Segment> {
         self.by_stream.values().flatten().chain(&self.unneeded)

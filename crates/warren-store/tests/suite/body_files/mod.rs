@@ -4,6 +4,7 @@
 mod catch_up;
 mod crashes;
 mod node;
+mod shard_bytes;
 mod space;
 mod syncs;
 

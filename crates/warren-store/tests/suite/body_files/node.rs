@@ -71,12 +71,17 @@ impl Node {
     }
 
     pub(super) fn record(&mut self, shard: ShardId, record: &Record) {
+        self.apply(shard, record);
+        self.model.get_mut(&shard).unwrap().apply(record);
+    }
+
+    /// Like [`Self::record`], but leaves out the model, which has no streams.
+    pub(super) fn apply(&self, shard: ShardId, record: &Record) {
         let (replica, payload) = (self.replica(shard), record.encode());
         let index = replica.applied().0.0 + 1;
         self.store.log(shard.into()).unwrap().append(vec![entry(index, payload.clone())], ignore());
         self.store.sync().unwrap();
         replica.apply(LogIndex(index), Term(1), payload).unwrap();
-        self.model.get_mut(&shard).unwrap().apply(record);
     }
 
     /// Publishes one entry, with a unique body of the given size for each list of queues.
