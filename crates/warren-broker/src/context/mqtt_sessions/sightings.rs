@@ -1,7 +1,7 @@
 //! Records when the clients of sessions are connected. A client's node notes its arrival and its departure, and the
 //! leaders of the queues note the clients that stay. A background task commits the notes in batches.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use tracing::debug;
 use warren_catalogue::mqtt_sessions::{REFRESH_MS, client_id};
 use warren_proto::catalogue::{Command, SeenQueues};
-use warren_types::{QueueHost, QueueId};
+use warren_types::{QueueHost, QueueId, UnixMillis};
 
 use crate::context::Broker;
 
@@ -21,11 +21,29 @@ const QUEUES_PER_COMMAND: usize = 4096;
 /// The delay before a node's first check, in which the shards elect their leaders.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(5);
 
-/// The queues whose clients this node has seen, until that is committed.
+/// The queues whose clients this node has seen, and when, until that is committed.
 #[derive(Default)]
 pub(crate) struct Sightings {
-    pending: Mutex<BTreeSet<QueueId>>,
+    pending: Mutex<BTreeMap<QueueId, UnixMillis>>,
     added: Notify,
+}
+
+impl Sightings {
+    fn add(&self, queues: &[QueueId], time: UnixMillis) {
+        let mut pending = self.pending.lock();
+        for queue in queues {
+            let latest = pending.entry(*queue).or_insert(time);
+            *latest = time.max(*latest);
+        }
+        self.added.notify_one();
+    }
+
+    /// Takes the next batch. It has the time of its latest sighting, because its commit can come much later.
+    fn take(&self) -> Option<SeenQueues> {
+        let (queues, times): (Vec<_>, Vec<_>) =
+            self.pending.lock().extract_if(.., |_, _| true).take(QUEUES_PER_COMMAND).unzip();
+        Some(SeenQueues { queues, time: times.into_iter().max()? })
+    }
 }
 
 impl Broker {
@@ -42,8 +60,7 @@ impl Broker {
         let now = self.majority_time();
         queues.retain(|queue| self.catalogue().read().needs_sighting(*queue, now));
         if !queues.is_empty() {
-            self.sightings.pending.lock().extend(queues);
-            self.sightings.added.notify_one();
+            self.sightings.add(&queues, now);
         }
     }
 
@@ -75,17 +92,16 @@ pub(in crate::context) async fn run(broker: Arc<Broker>) {
 }
 
 async fn commit(broker: &Broker) {
-    let Sightings { pending, added } = &broker.sightings;
+    let sightings = &broker.sightings;
     loop {
-        let queues: Vec<_> = pending.lock().extract_if(.., |_| true).take(QUEUES_PER_COMMAND).collect();
-        if queues.is_empty() {
-            added.notified().await;
+        let Some(mut seen) = sightings.take() else {
+            sightings.added.notified().await;
             continue;
-        }
-        let seen = SeenQueues { queues: queues.clone(), time: broker.majority_time() };
-        if let Err(error) = broker.change(Command::RecordSeenQueues(seen)).await {
+        };
+        if let Err(error) = broker.change(Command::RecordSeenQueues(seen.clone())).await {
             debug!(%error, "failed to record connected MQTT clients; retrying");
-            broker.note_seen(queues);
+            seen.queues.retain(|queue| broker.catalogue().read().needs_sighting(*queue, seen.time));
+            sightings.add(&seen.queues, seen.time);
         }
         tokio::time::sleep(COMMIT_INTERVAL).await;
     }
@@ -98,5 +114,22 @@ async fn check_hosts(broker: &Broker) {
             broker.note_connected_clients(host).await;
         }
         tokio::time::sleep(Duration::from_millis(REFRESH_MS)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_has_the_time_of_its_latest_sighting() {
+        let sightings = Sightings::default();
+        sightings.add(&[QueueId(1), QueueId(2)], UnixMillis(20));
+        sightings.add(&[QueueId(1)], UnixMillis(10));
+        assert_eq!(
+            sightings.take(),
+            Some(SeenQueues { queues: vec![QueueId(1), QueueId(2)], time: UnixMillis(20) })
+        );
+        assert_eq!(sightings.take(), None);
     }
 }
