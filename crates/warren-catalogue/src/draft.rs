@@ -84,6 +84,8 @@ impl Catalogue {
             deleted_queues: self.deleted_queues.clone(),
             altered_queues: self.altered_queues.clone(),
             last_seen: Default::default(),
+            queue_copies: Default::default(),
+            older_requests: self.older_requests.clone(),
             tables: self.tables.clone(),
             pairing: self.pairing.clone(),
             source: self.source.clone(),

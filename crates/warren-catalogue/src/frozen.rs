@@ -63,6 +63,8 @@ impl Catalogue {
             deleted_queues: self.deleted_queues().cloned().collect(),
             altered_queues: self.altered_queues.values().cloned().collect(),
             seen_queues: self.seen_queues(),
+            queue_copies: self.queue_copies.values().cloned().collect(),
+            older_requests: self.older_requests.clone(),
             has_new_definitions: self.stores_new_definitions(),
         };
         let vhosts = self.vhosts.iter().map(|(name, vhost)| FrozenVhost {

@@ -39,6 +39,9 @@ impl Catalogue {
         if let Some(id) = self.last_seen.keys().find(|id| !queues.contains(id)) {
             return Err(format!("the time at which queue {id} was last seen has outlasted it"));
         }
+        if let Some(id) = self.queue_copies.keys().find(|id| !queues.contains(id)) {
+            return Err(format!("the number of copies of queue {id} has outlasted it"));
+        }
         self.queue_index.check()?;
         let least = self.shards.keys().map(|shard| self.queue_index.count(QueueHost::Shard(*shard))).min();
         let taken =

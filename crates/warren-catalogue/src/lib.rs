@@ -14,6 +14,7 @@ mod apply;
 mod arguments;
 pub mod backtracking;
 mod binding_key;
+mod copies;
 mod declarers;
 mod deduplication;
 mod definition_digest;
@@ -33,7 +34,6 @@ mod kinds;
 mod last_backup;
 mod legacy;
 mod lookup;
-mod moves;
 pub mod mqtt_sessions;
 mod names;
 mod new_shards;
@@ -42,6 +42,7 @@ mod password;
 pub mod pcre;
 mod permissions;
 mod placement;
+pub mod planner;
 mod policy;
 mod policy_changes;
 mod policy_keys;
@@ -58,6 +59,7 @@ pub mod routing;
 mod setting_values;
 mod settings;
 mod settings_changes;
+mod shard_choice;
 mod snapshot;
 mod source;
 mod state;
@@ -68,6 +70,7 @@ pub use access::{Access, Pattern, Resource};
 pub use alteration::{Alteration, Backlog, OLD_DECLARATIONS_MAX, check_backlog, depends_on_backlog};
 pub use apply::{AWAITS_BACKLOG, policy_commands};
 pub use arguments::{is_stream, parse_max_age_ms, term as erlang_term, validate_queue_arguments};
+pub use copies::{COPIES_MAX, CopyRequest};
 pub use deduplication::store_default_scope;
 pub use desired::desired_arguments;
 pub use draft::Draft;
@@ -83,7 +86,6 @@ pub use kinds::{
     QueueKind, adapt_to_default_type, check_consumer_arguments, check_new_queue, consumer_priority,
     default_type,
 };
-pub use moves::{METADATA_VOTERS_MAX, NodeView, blocked_by_removal, metadata_voters, next_moves};
 pub use names::{
     check_exchange_deletable, check_exchange_name, check_not_default_exchange, check_queue_name,
     history_exchange, holding_exchange, is_hidden, is_internal, no_exchange, no_queue,
@@ -96,6 +98,7 @@ pub use restore::{HELD_LINKS, PAIRED_NAMES, RECOVERED_VHOST, RESTORED_AS, Undecl
 pub use role::role_refusal;
 pub use setting_values::{NodeDefaults, SettingValue};
 pub use settings::{queue_settings, settings_under_policy};
+pub use shard_choice::ShardHealth;
 pub use state::Catalogue;
 pub use warren_proto::catalogue::{
     Applied, ApplyTo, BindingRecord, ClusterRecord, Destination, Duty, ExchangeKind, ExchangeRecord, Hashing,

@@ -2,11 +2,11 @@
 //!
 //! Existing queues stay on their shards, because the catalogue stores each queue's shard and never computes it.
 
-use warren_proto::catalogue::{Command, NodeState, ShardRecord};
+use warren_proto::catalogue::Command;
 use warren_types::{AmqpError, NodeId, ReplyCode, ShardId};
 
-use crate::moves::{NodeView, place_new_shards};
 use crate::names::amqp_error;
+use crate::planner::{ClusterView, place_new_shards};
 use crate::state::Catalogue;
 
 /// Maximum number of shards that an operator can request. Every node keeps a session open with every shard.
@@ -43,18 +43,8 @@ impl Catalogue {
             return Err(refusal(format!("a cluster can have at most {SHARD_COUNT_MAX} shards, not {total}")));
         }
         self.check_nodes_support_new_shards()?;
-        let view = |node: &NodeState| NodeView {
-            node: node.id,
-            zone: node.zone.clone(),
-            duty: node.duty,
-            alive: is_alive(node.id),
-            sound: true,
-            halted: Vec::new(),
-        };
-        let nodes: Vec<NodeView> = self.nodes().map(view).collect();
-        let shards: Vec<ShardRecord> = self.shards().cloned().collect();
-        let replication = self.cluster().map_or(1, |cluster| cluster.replication);
-        match place_new_shards(&nodes, &shards, replication, (count + 1..=total).map(ShardId)) {
+        let view = ClusterView::new(self, is_alive);
+        match place_new_shards(&view, (count + 1..=total).map(ShardId)) {
             Some(new) => Ok(Some(Command::AddShards(new))),
             None => {
                 Err(refusal("cannot add shards: too few nodes are reachable to form a majority".to_owned()))

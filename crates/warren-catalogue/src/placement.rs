@@ -73,6 +73,11 @@ impl QueueIndex {
         self.specs.get(&queue)
     }
 
+    /// All queues with an id above `after`.
+    pub(crate) fn after(&self, after: QueueId) -> impl Iterator<Item = &Arc<QueueSpec>> {
+        self.specs.iter_from(move |queue| *queue <= after).map(|(_, spec)| spec)
+    }
+
     pub(crate) fn has_history_argument(&self) -> bool {
         self.with_history > 0
     }

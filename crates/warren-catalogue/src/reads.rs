@@ -408,6 +408,8 @@ mod tests {
             id: 7,
             name: "warren".to_owned(),
             replication: 3,
+            copies: None,
+            placement: Default::default(),
             formed: UnixMillis(0),
             added_shards: Vec::new(),
         };

@@ -78,6 +78,8 @@ impl Catalogue {
                 | Command::RemoveNode { .. }
                 | Command::SetDuty { .. }
                 | Command::SetShardReplicas(_)
+                | Command::SetCopies { .. }
+                | Command::RecordPlacement(_)
                 | Command::MoveTransient { .. }
                 | Command::Standby(_)
         ) || matches!(

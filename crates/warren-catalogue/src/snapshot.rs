@@ -48,6 +48,8 @@ impl Catalogue {
                 .map(|deleted| (deleted.spec.id, deleted))
                 .collect(),
             altered_queues: snapshot.altered_queues.into_iter().map(|one| (one.queue, one)).collect(),
+            queue_copies: snapshot.queue_copies.into_iter().map(|one| (one.queue, one)).collect(),
+            older_requests: snapshot.older_requests,
             ..Self::default()
         };
         for vhost in snapshot.vhosts {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_proto::catalogue::{
-    AlteredQueue, ClusterRecord, DeletedQueue, NodeState, ParameterRecord, ShardRecord, SharedTables,
-    UserLimits, UserRecord,
+    AlteredQueue, ClusterRecord, DeletedQueue, NodeState, OlderRequests, ParameterRecord, QueueCopies,
+    ShardRecord, SharedTables, UserLimits, UserRecord,
 };
 use warren_proto::standby::Pairing;
 use warren_types::{NodeId, QueueId, ShardId, UnixMillis};
@@ -59,6 +59,10 @@ pub struct Catalogue {
     pub(crate) altered_queues: BTreeMap<QueueId, Arc<AlteredQueue>>,
     /// When the client of each MQTT session's queue was last known to be connected.
     pub(crate) last_seen: BTreeMap<QueueId, UnixMillis>,
+    /// The operators' numbers of copies for queues.
+    pub(crate) queue_copies: BTreeMap<QueueId, QueueCopies>,
+    /// The requests for copies that wait for an operator's approval.
+    pub(crate) older_requests: Option<OlderRequests>,
     /// The argument tables of recently declared queues.
     pub(crate) tables: SharedTables,
     /// The pairing with another cluster, once this one has an identity for it.

@@ -4,6 +4,7 @@
 
 mod alteration;
 mod command;
+mod copies;
 mod deleted;
 mod fields;
 mod hashing;
@@ -24,6 +25,7 @@ pub use crate::generated::catalogue::{
     VhostLimits, VhostMetadata,
 };
 pub use alteration::{AlterQueue, AlteredQueue, DeclarationUse, OldDeclaration};
+pub use copies::{Absence, OlderPolicy, OlderRequests, PlacementRecord, QueueCopies, ShardCopies};
 pub use deleted::{DeletedQueue, Deletion};
 pub use hashing::Hashing;
 pub use outcome::{Applied, Outcome};
@@ -45,6 +47,17 @@ pub enum Command {
     NodeUp(NodeUp),
     /// Adds a node, or updates an existing one.
     AddNode(NodeRecord),
+    /// Sets the number of copies that every shard should have.
+    SetCopies {
+        /// The number.
+        copies: u32,
+    },
+    /// Sets the number of copies that a durable queue asks for.
+    SetQueueCopies(QueueCopies),
+    /// Lets the requests for copies that predate the upgrade take effect.
+    ApproveOlderRequests,
+    /// Replaces the record of the metadata leader's decisions.
+    RecordPlacement(PlacementRecord),
     /// Permanently removes a node. A node with this id is never admitted again.
     RemoveNode {
         /// The node.

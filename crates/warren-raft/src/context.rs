@@ -24,6 +24,7 @@ use crate::election::step_down_requests::StepDownRequests;
 use crate::group_table::GroupTable;
 use crate::membership::bootstrap_promise::Promise;
 use crate::membership::evacuation_state::Evacuation;
+use crate::membership::placement_state::SharedPlacement;
 use crate::membership::seeds::Seeds;
 use crate::membership::tombstones::Tombstones;
 use crate::metadata::catalogue::CatalogueHandle;
@@ -70,6 +71,7 @@ pub(crate) struct Shared {
     /// Whether this node is in maintenance mode (see `election::maintenance`).
     pub(crate) maintenance: AtomicBool,
     pub(crate) evacuation: watch::Sender<Evacuation>,
+    pub(crate) placement: SharedPlacement,
     /// This node's health issues.
     pub(crate) conditions: watch::Sender<Conditions>,
     /// Held while this node transfers leadership of its groups, to prevent concurrent transfers.

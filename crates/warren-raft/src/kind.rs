@@ -57,5 +57,7 @@ pub(crate) const REMAINING_LEASE: u32 = 36;
 pub(crate) const TERM: u32 = 37;
 /// Asks a node that is about to be removed to evacuate (see `membership::evacuation`).
 pub(crate) const EVACUATE: u32 = 38;
+/// Asks how full a node's disk is (see `membership::disks`).
+pub(crate) const DISK_USAGE: u32 = 39;
 /// A request that concerns a standby cluster, which the broker handles (see `standby`).
 pub(crate) const STANDBY: u32 = 40;

@@ -45,6 +45,7 @@ pub use election::term_probe::TermProbe;
 pub use error::{NotLeader, ProposeError, StartError};
 pub use membership::check::is_removal_error;
 pub use membership::evacuation_state::Evacuation;
+pub use membership::placement_state::{Decision, PlacementReport};
 pub use membership::rejoin::check_rejoin;
 pub use membership::seeds::Seeds;
 pub use metadata::catalogue::CatalogueHandle;

@@ -1,5 +1,6 @@
 //! A node's Raft groups: the metadata group, the shards, and the tasks that manage them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -7,8 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use warren_catalogue::planner::{ClusterView, Demand};
 use warren_proto::catalogue::{Applied, Command};
 use warren_rpc::{MemberService, Peers};
 use warren_store::{Replica, Store, StoreMetrics};
@@ -31,7 +33,10 @@ use crate::membership::bootstrap_promise;
 use crate::membership::evacuation_state::Evacuation;
 use crate::membership::failed_nodes;
 use crate::membership::minimum_format;
+use crate::membership::placement_state::{Decision, PlacementReport, SharedPlacement};
+use crate::membership::removal;
 use crate::membership::saved_queues;
+use crate::membership::survey;
 use crate::membership::tombstones::Tombstones;
 use crate::metadata::leader::MetadataLeader;
 use crate::metadata::lease::CATALOGUE_LEASE;
@@ -150,6 +155,7 @@ impl RaftNode {
                 exiting: AtomicBool::new(false),
                 maintenance: AtomicBool::new(false),
                 evacuation: watch::Sender::default(),
+                placement: SharedPlacement::default(),
                 conditions: watch::Sender::default(),
                 transfer_lock: tokio::sync::Mutex::default(),
                 has_cluster: AtomicBool::new(false),
@@ -536,7 +542,25 @@ impl RaftNode {
     /// Describes the data loss that removing a node now would cause, if any.
     #[must_use]
     pub fn removal_hazard(&self, node: NodeId) -> Option<String> {
-        rebalance::removal_hazard(&self.shared, node)
+        removal::hazard(&self.shared, node)
+    }
+
+    /// Returns what the planner is waiting for. The report is empty unless this node is the metadata leader.
+    #[must_use]
+    pub fn placement_report(&self) -> PlacementReport {
+        self.shared.placement.report.lock().clone()
+    }
+
+    /// Subscribes to the decisions about placement that this node makes as the metadata leader.
+    #[must_use]
+    pub fn placement_decisions(&self) -> broadcast::Receiver<Decision> {
+        self.shared.placement.decisions.subscribe()
+    }
+
+    /// Describes the cluster as the planner would see it with another number of copies and with all requests approved.
+    /// Also returns what the shards' queues ask for beyond that number.
+    pub fn view_with_copies(&self, copies: u32) -> BoxFuture<'_, (ClusterView, BTreeMap<ShardId, Demand>)> {
+        Box::pin(survey::view_with_copies(&self.shared, copies))
     }
 
     /// Whether every group has a majority and a sound leader without this node, so that it may discard its store.

@@ -51,6 +51,8 @@ pub struct RaftOptions {
     pub shards: u32,
     /// The number of replicas per shard in a new cluster.
     pub replication: u32,
+    /// The time after which an unreachable node's replicas are rebuilt. Zero turns that off. Default 15 minutes.
+    pub repair_delay: Duration,
     /// The first user of a new cluster.
     pub default_user: DefaultUser,
     /// The first user's tags.
@@ -109,6 +111,7 @@ impl Default for RaftOptions {
             bootstrap_wait: Duration::ZERO,
             shards: 16,
             replication: 3,
+            repair_delay: warren_catalogue::planner::DEFAULT_REPAIR_DELAY,
             default_user: DefaultUser { name: "guest".to_owned(), password: "guest".to_owned() },
             default_user_tags: vec!["administrator".to_owned()],
             default_permissions: None,

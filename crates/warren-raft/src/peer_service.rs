@@ -29,6 +29,7 @@ use crate::kind;
 use crate::membership::bootstrap::{self, DryRun};
 use crate::membership::change;
 use crate::membership::check;
+use crate::membership::disks;
 use crate::membership::evacuation;
 use crate::membership::rejoin;
 use crate::membership::replica_removal;
@@ -204,6 +205,7 @@ impl MemberService for Service {
                 Ok(Bytes::new())
             }
             kind::EVACUATE => Ok(evacuation::handle(&self.group(from, GroupId::METADATA)?.0)),
+            kind::DISK_USAGE => disks::handle(&self.group(from, GroupId::METADATA)?.0).await,
             kind::STEPPED_DOWN => {
                 let (shared, _) = self.group(from, GroupId::METADATA)?;
                 step_down::on_stepped_down(&shared, payload).map_err(not_understood)?;

@@ -322,6 +322,14 @@ impl Store {
         self.0.core.wal.free_bytes()
     }
 
+    /// Returns the space that is in use on the log's disk, also by other programs, in bytes. May block for a long time.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Disk`] if the file system query fails.
+    pub fn used_bytes(&self) -> Result<u64, StoreError> {
+        self.0.core.wal.used_bytes()
+    }
+
     /// Returns, for each group, the index up to which bodies should be moved out of the log to bring
     /// the log within [`StoreOptions::log_bytes`] and [`StoreOptions::log_entries`]. Groups with nothing to
     /// move are omitted. If the log exceeds a limit, the cost is linear in its number of entries.

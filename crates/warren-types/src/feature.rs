@@ -13,6 +13,8 @@ pub enum Feature {
     LateRouting,
     /// Recording in a history which queues have received a dead letter.
     DeadLetterQueues,
+    /// Changing the number of copies of the cluster or of a shard, and recording decisions about placement.
+    Copies,
     /// MQTT sessions without a default maximum age.
     UnlimitedSessions,
     /// The deduplication plugin's scope as the default for its argument.
@@ -44,6 +46,7 @@ impl Feature {
             | Self::ShovelQueues
             | Self::LateRouting
             | Self::DeadLetterQueues
+            | Self::Copies
             | Self::UnlimitedSessions
             | Self::PluginDeduplication
             | Self::ClusterSecret

@@ -164,6 +164,13 @@ kinds! {
     UNDER_REPLICATED = degraded("under_replicated", "shards have too few sound replicas")
         .summary("Shards have too few sound replicas: {}")
         .remedy("Repair the nodes that are down or unsound. Until then, do not stop, wipe or remove another node");
+    REPAIR_HELD = degraded("repair_held", "too many nodes are missing for a repair")
+        .summary("No replica is repaired, because an outage this large usually ends: {}")
+        .remedy("Start the missing nodes, or fix their network. If a node is permanently lost, `warren nodes drain NODE` \
+            rebuilds its replicas on the others");
+    REPAIR_BLOCKED = degraded("repair_blocked", "the replicas of {} cannot be rebuilt")
+        .summary("Replicas cannot be rebuilt on other nodes: {}")
+        .remedy("Add a node or disk space, or start the missing node. The repair then continues by itself");
     REPLICATION_LAG = degraded("replication_lag", "{} is lagging")
         .summary("Replicas are lagging behind their leaders: {}")
         .remedy("If the lag does not shrink, check the disk and the network of these nodes");
@@ -236,6 +243,18 @@ kinds! {
         .summary("The cluster has only {}, so it tolerates no node failure")
         .remedy("Add nodes until there are three: start each with an empty data directory, and with a member \
             among its `seeds`");
+    REPAIR_WAITING = warning("repair_waiting", "a repair waits for {}")
+        .summary("Replicas will be rebuilt on other nodes, unless their node returns first: {}")
+        .remedy("Start the node, or wait. To rebuild them now, run `warren nodes drain NODE`");
+    UNMET_REPLICA_REQUEST = warning("unmet_replica_request", "shards cannot get the requested number of replicas")
+        .summary("Shards cannot get the requested number of replicas: {}")
+        .remedy("Add nodes or disk space, or ask for fewer replicas");
+    UNAPPROVED_REPLICA_REQUESTS = warning("unapproved_replica_requests", "requests for more replicas wait for approval")
+        .summary("Requests for more replicas predate the upgrade, and wait for approval: {}");
+    REPLICATION_FACTOR_DIFFERS = warning("replication_factor_differs", "the replication_factor of {} has no effect")
+        .summary("The setting replication_factor applies only to a new cluster: {}")
+        .remedy("Change the cluster's number with `warren shards replicas COUNT`, or correct the setting and restart \
+            the node");
     DISK_NEARLY_FULL = warning("disk_nearly_full", "{} is close to a disk alarm")
         .summary("Free disk space is close to the alarm threshold: {}")
         .remedy("Let consumers drain the queues, or add disk space. Delete no files from a data directory");

@@ -4,6 +4,7 @@
 
 mod clients;
 mod cluster;
+mod copies;
 mod findings;
 pub mod kinds;
 mod objects;
@@ -14,6 +15,7 @@ mod tests;
 
 pub use self::clients::{ClientName, ConsumerFacts, Prefetch, Receiver, UnroutableFacts, shortened_name};
 pub use self::cluster::{ClusterFacts, HistoryDrops, is_majority_lost};
+pub use self::copies::{CopyProblem, Shortage};
 pub(crate) use self::findings::count;
 pub use self::findings::{Finding, Findings};
 pub use self::kinds::{Kind, Severity};

@@ -26,8 +26,8 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use warren_api::calls::ProcessStats;
 use warren_auth::Login;
-use warren_catalogue::{Applied, ExchangeRecord, Hashing};
-use warren_proto::catalogue::{Command, Deletion, Precondition, VhostMetadata};
+use warren_catalogue::{Applied, ExchangeRecord, Hashing, ShardHealth};
+use warren_proto::catalogue::{Command, DeclareQueue, Deletion, Precondition, VhostMetadata};
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_store::simulation::{self, InjectedBug};
 use warren_types::{
@@ -286,7 +286,7 @@ impl Broker {
                 declare.user.clone_from(&actor.user);
             }
             if declare.durable {
-                declare.avoid = self.shards_to_avoid();
+                declare.avoid = self.shards_to_avoid(declare);
             }
             if !declare.durable || declare.exclusive.is_some() {
                 declare.slot = crate::queues::slots::choose(declare);
@@ -343,17 +343,23 @@ impl Broker {
         Command::DeclareExchange { vhost, exchange }
     }
 
-    /// Returns the shards that a new queue should avoid because they have no leader or are blocked by an
-    /// alarm.
-    fn shards_to_avoid(&self) -> Vec<ShardId> {
+    /// Returns the shards that a new queue should avoid.
+    fn shards_to_avoid(&self, declare: &DeclareQueue) -> Vec<ShardId> {
         let catalogue = self.catalogue().read();
-        let leads = |node| self.is_reachable(node);
-        let shards = catalogue.shards().map(|shard| shard.shard);
-        let serves = |shard: &ShardId| {
-            self.leader_of(GroupId::from(*shard)).is_some_and(leads)
-                && !self.alarms.blocks(QueueHost::Shard(*shard))
-        };
-        shards.filter(|shard| !serves(shard)).collect()
+        let reachable =
+            Vec::from_iter(catalogue.nodes().map(|node| node.id).filter(|node| self.is_reachable(*node)));
+        catalogue.shards_to_avoid(declare, |shard| {
+            let running = shard.replicas.iter().filter(|node| reachable.contains(node)).count();
+            let leader =
+                self.leader_of(GroupId::from(shard.shard)).filter(|leader| reachable.contains(leader));
+            if warren_api::problems::is_majority_lost(running, shard.replicas.len()) {
+                ShardHealth::Unavailable
+            } else if leader.is_none() || self.alarms.blocks(QueueHost::Shard(shard.shard)) {
+                ShardHealth::Interrupted
+            } else {
+                ShardHealth::Serving
+            }
+        })
     }
 
     /// Whether this node's catalogue has every binding that a client may rely on. The lease's clock pauses while

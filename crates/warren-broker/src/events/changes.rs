@@ -148,6 +148,10 @@ fn direct_events(catalogue: &Catalogue, command: &Command) -> Vec<Event> {
         | Command::AlterQueue(_)
         | Command::RecordDeclarationUses(_)
         | Command::RecordSeenQueues(_)
+        | Command::SetCopies { .. }
+        | Command::SetQueueCopies(_)
+        | Command::ApproveOlderRequests
+        | Command::RecordPlacement(_)
         | Command::AdoptQueues { .. }
         | Command::RecordOldPasswordLogin { .. }
         | Command::DeleteExchange { .. }

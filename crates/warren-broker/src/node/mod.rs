@@ -240,6 +240,7 @@ impl Node {
             bootstrap_wait: Duration::from_millis(config.bootstrap_wait_ms),
             shards: config.shards,
             replication: config.replication_factor,
+            repair_delay: Duration::from_secs(config.repair_delay_s),
             default_user: DefaultUser {
                 name: config.default_user.clone(),
                 password: config.default_password.clone(),

@@ -1,11 +1,12 @@
-//! Opens the node's timeline, and feeds it the changes of leaders, peers and virtual hosts.
+//! Opens the node's timeline, and feeds it the changes of leaders, replicas, peers and virtual hosts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use warren_api::timeline::Event;
-use warren_raft::blocking;
+use tokio::sync::broadcast::error::RecvError;
+use warren_api::timeline::{Change, Event, Readers};
+use warren_raft::{Decision, blocking};
 use warren_types::{GroupId, NodeId};
 
 use crate::context::Broker;
@@ -25,7 +26,13 @@ pub(super) async fn start(broker: &Arc<Broker>, is_first_start: bool) {
     let broker = Arc::clone(broker);
     tokio::spawn(broker.running.clone().run_until_cancelled_owned(async move {
         let saving = Arc::clone(broker.timeline()).keep_saved();
-        tokio::join!(saving, record_elections(&broker), watch_peers(&broker), forget_deleted_vhosts(&broker));
+        tokio::join!(
+            saving,
+            record_elections(&broker),
+            record_decisions(&broker),
+            watch_peers(&broker),
+            forget_deleted_vhosts(&broker)
+        );
     }));
 }
 
@@ -65,6 +72,27 @@ async fn record_elections(broker: &Broker) {
         // A pause would miss the leader from which a node that has just started takes its groups back.
         if leaders.changed().await.is_err() {
             return;
+        }
+    }
+}
+
+/// Records the decisions about placement that this node makes as the metadata leader.
+async fn record_decisions(broker: &Broker) {
+    let mut decisions = broker.raft().placement_decisions();
+    loop {
+        match decisions.recv().await {
+            Ok(Decision { action, subject: name, summary }) => {
+                let change = Change {
+                    action: action.to_owned(),
+                    name,
+                    summary,
+                    readers: Readers::Monitors,
+                    ..Change::default()
+                };
+                broker.timeline().record_change(None, None, change);
+            }
+            Err(RecvError::Lagged(_)) => {}
+            Err(RecvError::Closed) => return,
         }
     }
 }

@@ -77,7 +77,7 @@ pub use self::settings::{
     VhostMetadata,
 };
 pub use self::standby::{PairingOptions, Promotion, Role, Stage, StandbyPeer, StandbyStatus, Verification};
-pub use super::{CatalogueReader, Operator, Pinned};
+pub use super::{CatalogueReader, CopiesForecast, Operator, Pinned, QueueCopiesChange};
 pub use crate::client::streams::super_streams::SuperStreamError;
 pub use crate::context::FindingReporter;
 pub use crate::context::memory_account::MemoryHolder;

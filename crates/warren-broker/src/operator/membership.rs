@@ -89,7 +89,7 @@ pub(crate) async fn set_shard_count(broker: &Broker, total: u32) -> Result<(), A
 }
 
 /// Finds a node by name or by ID (16 hexadecimal digits). The ID is needed if two nodes have the same name.
-fn find(broker: &Broker, name: &str) -> Result<NodeId, AdminError> {
+pub(super) fn find(broker: &Broker, name: &str) -> Result<NodeId, AdminError> {
     let catalogue = broker.catalogue().read();
     let number = u64::from_str_radix(name, 16).ok().filter(|_| name.len() == 16).map(NodeId);
     let mut named: Vec<&NodeState> =

@@ -9,6 +9,7 @@ mod census;
 mod clients;
 pub(crate) mod cluster;
 mod compaction;
+mod copies;
 mod diagnostics;
 mod figures;
 mod find;
@@ -41,6 +42,7 @@ mod undelete;
 mod unshipped;
 
 pub use backlog::{BacklogQueue, LinkedQueue, Put};
+pub use copies::{CopiesForecast, QueueCopiesChange};
 pub use plans::Pinned;
 pub use reader::CatalogueReader;
 

@@ -58,6 +58,8 @@ impl Catalogue {
             id: form.cluster_id,
             name: form.name.clone(),
             replication: form.replication,
+            copies: None,
+            placement: Default::default(),
             formed: form.time,
             added_shards: Vec::new(),
         });

@@ -62,7 +62,7 @@ impl Catalogue {
         let Some(vhost) = self.vhosts.get_key_value(vhost).map(|(name, _)| Arc::clone(name)) else {
             return Ok(None);
         };
-        let host = self.choose_durable_host(&[])?;
+        let host = self.choose_durable_host(&self.recorded_shards_to_avoid())?;
         let spec = Arc::new(QueueSpec {
             id: self.allocate_queue_id(),
             vhost,

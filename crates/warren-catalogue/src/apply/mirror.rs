@@ -5,12 +5,12 @@
 
 use std::mem::swap;
 
-use warren_proto::catalogue::{Command, Duty, NodeState, ShardRecord};
+use warren_proto::catalogue::{Command, Duty};
 use warren_proto::standby::Item;
 use warren_types::{AmqpError, NodeId, QueueId, ShardId};
 
 use super::Effect;
-use crate::moves::{NodeView, place_new_shards};
+use crate::planner::{ClusterView, place_new_shards};
 use crate::role::refusal;
 use crate::source::Source;
 use crate::state::Catalogue;
@@ -96,18 +96,8 @@ impl Catalogue {
         if count < first {
             return Ok(Effect::unchanged());
         }
-        let view = |node: &NodeState| NodeView {
-            node: node.id,
-            zone: node.zone.clone(),
-            duty: node.duty,
-            alive: true,
-            sound: true,
-            halted: Vec::new(),
-        };
-        let nodes: Vec<NodeView> = self.nodes().map(view).collect();
-        let shards: Vec<ShardRecord> = self.shards().cloned().collect();
-        let replication = self.cluster().map_or(1, |cluster| cluster.replication);
-        let place = || place_new_shards(&nodes, &shards, replication, (first..=count).map(ShardId));
+        let view = ClusterView::new(self, |_| true);
+        let place = || place_new_shards(&view, (first..=count).map(ShardId));
         let placed = (count <= SHARDS_MAX).then(place).flatten();
         for shard in placed.ok_or_else(|| refusal(format!("cannot place {count} shards on this cluster")))? {
             self.cluster.iter_mut().for_each(|cluster| cluster.added_shards.push(shard.clone()));

@@ -5,6 +5,7 @@
 mod alteration;
 mod binding;
 mod cluster;
+mod copies;
 mod exchange;
 mod limit;
 mod mirror;
@@ -87,6 +88,7 @@ fn preserves_queue_settings(command: &Command) -> bool {
             | Command::ForgetQueues(_)
             | Command::RecordDeclarationUses(_)
             | Command::RecordSeenQueues(_)
+            | Command::RecordPlacement(_)
             | Command::DeclareExchange { .. }
             | Command::DeleteExchange { .. }
             | Command::Bind(_)
@@ -123,6 +125,10 @@ impl Catalogue {
             Command::SetDuty { node, duty } => self.set_duty(*node, *duty),
             Command::SetShardReplicas(shard) => self.set_shard_replicas(shard),
             Command::AddShards(shards) => self.add_shards(shards),
+            Command::SetCopies { copies } => self.set_copies(*copies),
+            Command::SetQueueCopies(copies) => self.set_queue_copies(copies),
+            Command::ApproveOlderRequests => Ok(self.approve_older_requests()),
+            Command::RecordPlacement(record) => Ok(self.record_placement(record)),
             Command::MoveTransient { from, to } => self.move_transient(*from, *to),
             Command::CreateVhost { name } => self.create_vhost(name),
             Command::DeleteVhost { name } => self.delete_vhost(name),

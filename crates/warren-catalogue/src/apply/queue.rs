@@ -124,6 +124,7 @@ impl Catalogue {
                 vhost.declarers.remove(queue, first_from);
             }
             self.last_seen.remove(&queue);
+            self.queue_copies.remove(&queue);
             if !self.deleted_queues.contains_key(&queue) {
                 self.altered_queues.remove(&queue);
             }

@@ -42,6 +42,7 @@ impl Catalogue {
             effect.changed = true;
             self.keep_window_default();
             self.mark_older_sessions();
+            self.mark_older_requests();
         }
     }
 }

@@ -39,6 +39,7 @@ impl Catalogue {
         for queue in &deleted_queues {
             self.queue_index.remove(*queue);
             self.last_seen.remove(queue);
+            self.queue_copies.remove(queue);
         }
         self.altered_queues
             .retain(|id, _| self.queue_index.get(*id).is_some() || self.deleted_queues.contains_key(id));

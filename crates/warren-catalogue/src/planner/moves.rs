@@ -1,464 +1,418 @@
-//! Plans replica moves when nodes join and leave, and chooses the voters of the metadata group. The
-//! planner is pure: the metadata leader calls it, proposes the result, waits for the moves to
-//! finish, and calls it again.
+//! Chooses the next moves.
 //!
-//! A move changes one replica of a shard, and only if a majority of the shard's replicas is alive
-//! both before and after, and enough sound copies remain. Raft adds the new replica as a learner, lets it catch up, and then
-//! changes the voters. The criteria are, in order: replicas on leaving nodes, missing replicas,
-//! zone spread and balance. Every move improves one criterion without worsening an earlier one, so
-//! the process terminates. The metadata leader combines the two moves that grow a shard from one
-//! replica to three.
+//! A move adds, replaces or drops one replica of a shard. Raft adds a new replica as a learner, lets it catch up, and
+//! only then changes the voters. The goals are, in order: the right nodes and number of copies, disk space, the spread
+//! over zones, and equal numbers of replicas and leaders. No move undoes an earlier goal, so the process terminates.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use warren_proto::catalogue::{Duty, ShardRecord};
 use warren_types::{NodeId, ShardId};
 
-/// Maximum number of voters in the metadata group. All other nodes are learners.
-pub const METADATA_VOTERS_MAX: usize = 5;
-/// The minimum number of voters that tolerates one failure.
-const FAULT_TOLERANT_VOTERS_MIN: usize = 3;
-/// The number of sound replicas that a shard keeps, unless the cluster or its replication factor is smaller.
-const COPIES_MIN: usize = 2;
+use super::layout::{Layout, Room};
+use super::view::{ClusterView, Presence, ShardView};
+
 /// Maximum number of preferred leaders to rebalance at once.
 const LEADER_CHANGES_MAX: usize = 8;
 
-/// The placement planner's view of a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeView {
-    /// The node's ID.
-    pub node: NodeId,
-    /// The node's availability zone.
-    pub zone: Option<String>,
-    /// Whether the node is active, drained or leaving.
-    pub duty: Duty,
-    /// Whether the node is reachable.
-    pub alive: bool,
-    /// Whether the node's replicas count as copies: its store is neither reverted, diverged nor corrupt.
-    pub sound: bool,
-    /// The shards whose replicas on this node have halted, and so do not count as copies.
-    pub halted: Vec<ShardId>,
+/// Why a shard's record changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The node is being removed.
+    Leaving(NodeId),
+    /// The node is drained.
+    Drained(NodeId),
+    /// The node has been unreachable for the repair delay.
+    Lost(NodeId),
+    /// The node has returned before its replica was rebuilt, which cancels that move.
+    Returned(NodeId),
+    /// The node has failed during a move, which cancels the move.
+    Failed(NodeId),
+    /// The shard has fewer copies than it should.
+    TooFew,
+    /// The shard has more copies than it should.
+    TooMany,
+    /// The node's disk is too full.
+    Space(NodeId),
+    /// The replicas can be spread over more zones.
+    Zones,
+    /// One node has more replicas than another.
+    Balance,
+    /// Only the preferred leader changes.
+    Leader,
 }
 
-/// Plans the next placement changes, most important first. The result is empty if the placement is final or
-/// no move is possible yet. `settled` reports whether a shard's actual members match its record, and
-/// `max_concurrent` is the maximum number of concurrent moves.
+/// A shard's next record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The record.
+    pub record: ShardRecord,
+    /// The reason.
+    pub reason: Reason,
+}
+
+/// Plans the next changes, at most one per shard and the most urgent first. The result is empty if the placement is
+/// final or no move is possible yet. At most `concurrency` shards copy data at a time.
 #[must_use]
-pub fn next_moves(
-    node_views: &[NodeView],
-    shards: &[ShardRecord],
-    replication: u32,
-    settled: impl Fn(&ShardRecord) -> bool,
-    max_concurrent: usize,
-) -> Vec<ShardRecord> {
-    let mut plan = Plan::new(node_views, shards, replication);
-    // A shard that is waiting for a lost node does not count as moving, so that it does not block
-    // the others.
-    let moving =
-        shards.iter().filter(|shard| !settled(shard) && shard.replicas.iter().all(|node| plan.alive(*node)));
-    let mut slots = max_concurrent.saturating_sub(moving.count());
-    let mut changed = Vec::new();
-    for shard in shards {
-        let may_move = slots > 0 && (settled(shard) || shard.replicas.iter().any(|node| plan.is_lost(*node)));
-        if may_move && let Some(moved) = plan.repair(shard) {
-            slots -= 1;
-            plan.take(shard, &moved);
-            changed.push(moved);
+pub fn next_moves(view: &ClusterView, concurrency: usize) -> Vec<Move> {
+    let mut plan = Plan::new(view);
+    let moving = view.shards.iter().filter(|shard| plan.is_moving(shard)).count();
+    plan.slots = concurrency.saturating_sub(moving);
+    for shard in view.shards.iter().filter(|shard| !shard.is_settled) {
+        // If more shards are unsettled, their leaders have probably not reported yet.
+        let extended = || plan.extend_pair(shard).filter(|_| moving <= concurrency);
+        if let Some(moved) = plan.cancel(shard).or_else(extended) {
+            plan.record(shard, moved);
         }
     }
-    while slots > 0 {
-        let is_idle = |shard: &&ShardRecord| {
-            settled(shard) && !changed.iter().any(|moved: &ShardRecord| moved.shard == shard.shard)
-        };
-        let Some((shard, moved)) = plan.balance(shards.iter().filter(is_idle)) else { break };
-        slots -= 1;
-        plan.take(shard, &moved);
-        changed.push(moved);
+    let mut by_copies: Vec<&ShardView> = view.shards.iter().collect();
+    by_copies
+        .sort_by_cached_key(|shard| plan.layout.sound_copies(shard.record.shard, &shard.record.replicas));
+    for shard in by_copies {
+        plan.attempt(shard, Plan::mend);
     }
-    let preferred: Vec<ShardRecord> = {
-        let rest = shards.iter().filter(|shard| !changed.iter().any(|moved| moved.shard == shard.shard));
-        plan.balance_leaders(rest)
-    };
-    changed.extend(preferred);
-    changed
+    if !plan.is_held {
+        plan.make_space();
+        view.shards.iter().for_each(|shard| plan.attempt(shard, Plan::spread));
+        while plan.slots > 0
+            && let Some((shard, moved)) = plan.balance()
+        {
+            plan.slots -= 1;
+            plan.record(shard, moved);
+        }
+    }
+    plan.balance_leaders();
+    plan.moves
 }
 
 /// Returns the number of shards from which `node` could not be removed now, because they would lose their majority or
 /// keep too few sound copies.
 #[must_use]
-pub fn blocked_by_removal(
-    node_views: &[NodeView],
-    shards: &[ShardRecord],
-    replication: u32,
-    node: NodeId,
-) -> usize {
-    let mut after = node_views.to_vec();
-    after.iter_mut().filter(|site| site.node == node).for_each(|site| site.duty = Duty::Leaving);
-    let plan = Plan::new(&after, shards, replication);
-    shards.iter().filter(|shard| shard.replicas.contains(&node) && plan.evict(shard, node).is_none()).count()
+pub fn blocked_by_removal(view: &ClusterView, node: NodeId) -> usize {
+    let mut after = view.clone();
+    after.nodes.iter_mut().filter(|view| view.node == node).for_each(|view| view.duty = Duty::Leaving);
+    let plan = Plan::new(&after);
+    let held = after.shards.iter().filter(|shard| shard.record.replicas.contains(&node));
+    held.filter(|shard| plan.evict(shard, node).is_none()).count()
 }
 
-/// Places new shards with the given ids on the nodes that have the fewest replicas and leaders. Returns `None` if a
-/// shard would have no live majority.
+/// Places new shards with the given ids on the nodes that have the fewest replicas and leaders. Drained and unreachable
+/// nodes get a replica only if a shard would otherwise have too few. Returns `None` if a shard would have no live majority.
+///
+/// A standby calls this when it applies a command, so the result for a given view must never change.
 pub(crate) fn place_new_shards(
-    node_views: &[NodeView],
-    shards: &[ShardRecord],
-    replication: u32,
+    view: &ClusterView,
     ids: impl Iterator<Item = ShardId>,
 ) -> Option<Vec<ShardRecord>> {
-    let mut plan = Plan::new(node_views, shards, replication);
-    ids.map(|shard| plan.add(shard)).collect()
+    let mut layout = Layout::new(view);
+    let place = |id| {
+        let empty = ShardRecord { shard: id, replicas: Vec::new(), preferred: NodeId(0) };
+        let (shard, mut replicas) = (ShardView::new(empty, view.copies), Vec::new());
+        while replicas.len() < layout.copies_max(&shard) {
+            let rest =
+                layout.nodes().filter(|node| node.duty != Duty::Leaving && !replicas.contains(&node.node));
+            let fallback =
+                rest.min_by_key(|node| (!node.is_alive(), node.duty, layout.replica_count(node.node)));
+            let best = layout.target(&shard, &replicas, Duty::Full, Room::Preferred);
+            replicas.push(best.or(fallback.map(|node| node.node))?);
+        }
+        let record = ShardRecord { shard: id, preferred: layout.best_leader(&replicas)?, replicas };
+        layout.add(&record);
+        layout.has_majority(&record.replicas).then_some(record)
+    };
+    ids.map(place).collect()
+}
+
+/// Returns the space that a shard's next copy needs. A cluster that is still growing to its first size must do so on
+/// whatever disks it has.
+pub(super) fn room_to_grow(view: &ClusterView, replicas: usize) -> Room {
+    let initial = usize::try_from(view.initial_copies.min(view.copies)).unwrap_or(usize::MAX);
+    if replicas < initial { Room::RequiredIfAny } else { Room::Required }
+}
+
+fn without(shard: &ShardView, node: NodeId) -> Vec<NodeId> {
+    shard.record.replicas.iter().copied().filter(|other| *other != node).collect()
 }
 
 struct Plan<'a> {
-    node_views: BTreeMap<NodeId, &'a NodeView>,
-    /// The minimum and maximum number of replicas per shard.
-    replica_bounds: (usize, usize),
-    load: BTreeMap<NodeId, usize>,
-    leader_counts: BTreeMap<NodeId, usize>,
+    view: &'a ClusterView,
+    layout: Layout<'a>,
+    /// Whether so many nodes are missing that replicas move only at an operator's request.
+    is_held: bool,
+    /// The number of moves that may still start.
+    slots: usize,
+    moves: Vec<Move>,
+    changed: BTreeSet<ShardId>,
 }
 
 impl<'a> Plan<'a> {
-    fn new(node_views: &'a [NodeView], shards: &[ShardRecord], replication: u32) -> Self {
-        let replication = usize::try_from(replication).unwrap_or(usize::MAX).max(1);
-        let full = node_views.iter().filter(|site| site.duty == Duty::Full).count();
-        let staying = node_views.iter().filter(|site| site.duty != Duty::Leaving).count();
-        let mut plan = Self {
-            node_views: node_views.iter().map(|site| (site.node, site)).collect(),
-            replica_bounds: (replication.min(full), replication.min(staying).max(1)),
-            load: node_views.iter().map(|site| (site.node, 0)).collect(),
-            leader_counts: node_views.iter().map(|site| (site.node, 0)).collect(),
-        };
-        for shard in shards {
-            plan.count(shard, |count| *count += 1);
-        }
-        plan
+    fn new(view: &'a ClusterView) -> Self {
+        let layout = Layout::new(view);
+        let is_held = layout.outage().is_some();
+        Self { view, layout, is_held, slots: 0, moves: Vec::new(), changed: BTreeSet::new() }
     }
 
-    fn count(&mut self, shard: &ShardRecord, change: impl Fn(&mut usize)) {
-        for node in &shard.replicas {
-            change(self.load.entry(*node).or_default());
-        }
-        change(self.leader_counts.entry(shard.preferred).or_default());
+    fn record(&mut self, shard: &ShardView, moved: Move) {
+        self.layout.replace(&shard.record, &moved.record);
+        self.changed.insert(shard.record.shard);
+        self.moves.push(moved);
     }
 
-    fn take(&mut self, before: &ShardRecord, after: &ShardRecord) {
-        self.count(before, |count| *count = count.saturating_sub(1));
-        self.count(after, |count| *count += 1);
-    }
-
-    fn alive(&self, node: NodeId) -> bool {
-        self.node_views.get(&node).is_some_and(|site| site.alive)
-    }
-
-    fn is_sound(&self, shard: ShardId, node: NodeId) -> bool {
-        self.node_views
-            .get(&node)
-            .is_some_and(|site| site.alive && site.sound && !site.halted.contains(&shard))
-    }
-
-    fn duty(&self, node: NodeId) -> Duty {
-        // A node that is not in the catalogue was removed.
-        self.node_views.get(&node).map_or(Duty::Leaving, |site| site.duty)
-    }
-
-    fn has_full_duty(&self, node: NodeId) -> bool {
-        self.duty(node) == Duty::Full
-    }
-
-    /// Whether the node is both leaving and unreachable.
-    fn is_lost(&self, node: NodeId) -> bool {
-        self.duty(node) == Duty::Leaving && !self.alive(node)
-    }
-
-    fn zone(&self, node: NodeId) -> Option<&str> {
-        self.node_views.get(&node).and_then(|site| site.zone.as_deref())
-    }
-
-    fn load_of(&self, node: NodeId) -> usize {
-        self.load.get(&node).copied().unwrap_or_default()
-    }
-
-    fn leader_count(&self, node: NodeId) -> usize {
-        self.leader_counts.get(&node).copied().unwrap_or_default()
-    }
-
-    /// The number of replica pairs that share a zone.
-    fn zone_conflicts(&self, replicas: &[NodeId]) -> usize {
-        let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
-        for zone in replicas.iter().filter_map(|node| self.zone(*node)) {
-            *zones.entry(zone).or_default() += 1;
-        }
-        zones.values().map(|count| count * (count - 1) / 2).sum()
-    }
-
-    fn has_majority(&self, replicas: &[NodeId]) -> bool {
-        replicas.iter().filter(|node| self.alive(**node)).count() * 2 > replicas.len()
-    }
-
-    fn copies_min(&self) -> usize {
-        COPIES_MIN.min(self.replica_bounds.1)
-    }
-
-    /// Whether a change loses no sound replica, or leaves a sound majority of at least [`COPIES_MIN`] replicas.
-    fn keeps_copies(&self, shard: ShardId, before: &[NodeId], after: &[NodeId]) -> bool {
-        let sound = |replicas: &[NodeId]| replicas.iter().filter(|node| self.is_sound(shard, **node)).count();
-        sound(after) >= sound(before).min(self.copies_min().max(after.len() / 2 + 1))
-    }
-
-    /// Returns the shard's record with the given replicas, or `None` unless a majority is alive both before
-    /// and after the change, and enough copies remain.
-    fn with_replicas(&self, shard: &ShardRecord, replicas: Vec<NodeId>) -> Option<ShardRecord> {
-        if replicas.is_empty() || !self.has_majority(&shard.replicas) || !self.has_majority(&replicas) {
-            return None;
-        }
-        if !self.keeps_copies(shard.shard, &shard.replicas, &replicas) {
-            return None;
-        }
-        let mut record = ShardRecord { replicas, ..shard.clone() };
-        if !record.replicas.contains(&record.preferred) || !self.has_full_duty(record.preferred) {
-            record.preferred = self.best_leader(&record.replicas)?;
-        }
-        Some(record)
-    }
-
-    fn best_leader(&self, replicas: &[NodeId]) -> Option<NodeId> {
-        replicas.iter().copied().min_by_key(|node| {
-            (!self.has_full_duty(*node), !self.alive(*node), self.leader_count(*node), *node)
-        })
-    }
-
-    /// Chooses the best node to add to the replicas in `rest`, excluding the nodes in `taken`.
-    fn candidate(&self, shard: ShardId, rest: &[NodeId], taken: &[NodeId]) -> Option<NodeId> {
-        self.candidate_with(shard, Duty::Full, rest, taken)
-    }
-
-    fn candidate_with(
-        &self,
-        shard: ShardId,
-        duty: Duty,
-        rest: &[NodeId],
-        taken: &[NodeId],
-    ) -> Option<NodeId> {
-        let free = self.node_views.values().filter(|site| {
-            site.duty == duty && self.is_sound(shard, site.node) && !taken.contains(&site.node)
-        });
-        free.map(|site| site.node).min_by_key(|node| {
-            let mut all = rest.to_vec();
-            all.push(*node);
-            (self.zone_conflicts(&all), self.load_of(*node), *node)
-        })
-    }
-
-    /// Places a new shard. Drained and unreachable nodes get a replica only if the shard would otherwise have too few.
-    fn add(&mut self, shard: ShardId) -> Option<ShardRecord> {
-        let mut replicas = Vec::new();
-        while replicas.len() < self.replica_bounds.1 {
-            let rest = self.node_views.values().filter(|site| site.duty != Duty::Leaving);
-            let fallback = rest
-                .filter(|site| !replicas.contains(&site.node))
-                .min_by_key(|site| (!site.alive, site.duty, self.load_of(site.node)))
-                .map(|site| site.node);
-            replicas.push(self.candidate(shard, &replicas, &replicas).or(fallback)?);
-        }
-        let record = ShardRecord { shard, preferred: self.best_leader(&replicas)?, replicas };
-        self.count(&record, |count| *count += 1);
-        self.has_majority(&record.replicas).then_some(record)
-    }
-
-    /// Plans the move of a replica off a drained or leaving node.
-    fn evict(&self, shard: &ShardRecord, node: NodeId) -> Option<ShardRecord> {
-        let rest: Vec<NodeId> = shard.replicas.iter().copied().filter(|other| *other != node).collect();
-        let move_to = |duty| {
-            let target = self.candidate_with(shard.shard, duty, &rest, &shard.replicas)?;
-            self.with_replicas(shard, [rest.as_slice(), &[target]].concat())
-        };
-        if self.duty(node) != Duty::Leaving {
-            return move_to(Duty::Full);
-        }
-        // A drained node gets the replica only if the shard would otherwise have a single copy.
-        move_to(Duty::Full)
-            .or_else(|| (rest.len() < self.copies_min()).then(|| move_to(Duty::Drained)).flatten())
-            .or_else(|| self.with_replicas(shard, rest.clone()))
-    }
-
-    /// Plans a move that fixes one problem of a shard: a replica on a node without [`Duty::Full`], too few or
-    /// too many replicas, or two replicas in one zone.
-    fn repair(&self, shard: &ShardRecord) -> Option<ShardRecord> {
-        let replicas = &shard.replicas;
-        // Leaving nodes come before drained ones, and dead nodes before live ones.
-        let misplaced = replicas
-            .iter()
-            .copied()
-            .filter(|node| !self.has_full_duty(*node))
-            .min_by_key(|node| (self.duty(*node) != Duty::Leaving, self.alive(*node), *node));
-        if let Some(record) = misplaced.and_then(|node| self.evict(shard, node)) {
-            return Some(record);
-        }
-        if replicas.len() < self.replica_bounds.0
-            && let Some(target) = self.candidate(shard.shard, replicas, replicas)
+    fn attempt(&mut self, shard: &ShardView, rule: impl Fn(&Self, &ShardView) -> Option<Move>) {
+        if self.slots > 0
+            && !self.changed.contains(&shard.record.shard)
+            && let Some(moved) = rule(self, shard)
         {
-            let mut more = replicas.clone();
-            more.push(target);
-            return self.with_replicas(shard, more);
+            self.slots -= 1;
+            self.record(shard, moved);
         }
-        let without = |node: &NodeId| -> Vec<NodeId> {
-            replicas.iter().copied().filter(|other| other != node).collect()
-        };
-        // The replica of a leaving node that must wait is not a reason to drop another one.
-        let staying = replicas.iter().filter(|node| self.duty(**node) != Duty::Leaving);
-        if staying.count() > self.replica_bounds.1 {
-            let spare = replicas.iter().copied().min_by_key(|node| {
-                let load = usize::MAX - self.load_of(*node);
-                (
-                    self.has_full_duty(*node),
-                    self.alive(*node),
-                    self.zone_conflicts(&without(node)),
-                    load,
-                    *node,
-                )
-            })?;
-            return self.with_replicas(shard, without(&spare));
-        }
-        let now = self.zone_conflicts(replicas);
-        if now == 0 {
-            return None;
-        }
-        let better = replicas.iter().filter_map(|node| {
-            let mut moved = without(node);
-            moved.push(self.candidate(shard.shard, &moved, replicas)?);
-            let zone_conflicts = self.zone_conflicts(&moved);
-            (zone_conflicts < now).then_some((zone_conflicts, moved))
-        });
-        let (_, moved) = better.min_by_key(|(zone_conflicts, _)| *zone_conflicts)?;
-        self.with_replicas(shard, moved)
     }
 
-    /// Plans a move from a node with many replicas to a node with few, without worsening the shard's zone
-    /// spread.
-    fn balance<'s>(
-        &self,
-        shards: impl Iterator<Item = &'s ShardRecord> + Clone,
-    ) -> Option<(&'s ShardRecord, ShardRecord)> {
-        let mut nodes: Vec<NodeId> = self
-            .node_views
-            .values()
-            .filter(|site| site.duty == Duty::Full && site.alive)
-            .map(|site| site.node)
-            .collect();
-        nodes.sort_unstable_by_key(|node| (self.load_of(*node), *node));
-        for emptiest in &nodes {
-            for fullest in nodes.iter().rev() {
-                if self.load_of(*fullest) < self.load_of(*emptiest) + 2 {
-                    break;
-                }
-                let movable = shards
-                    .clone()
-                    .filter(|shard| shard.replicas.contains(fullest) && !shard.replicas.contains(emptiest));
-                // Prefer a shard that is led by another node, so that no leader has to move.
-                let mut movable: Vec<&ShardRecord> = movable.collect();
-                movable.sort_by_key(|shard| (shard.preferred == *fullest, shard.shard));
-                for shard in movable {
-                    let replicas: Vec<NodeId> = shard
-                        .replicas
-                        .iter()
-                        .map(|node| if node == fullest { *emptiest } else { *node })
-                        .collect();
-                    if self.zone_conflicts(&replicas) <= self.zone_conflicts(&shard.replicas)
-                        && let Some(moved) = self.with_replicas(shard, replicas)
-                    {
-                        return Some((shard, moved));
-                    }
-                }
+    /// Whether a shard is copying data. One that waits for a missing node is not, so that it blocks no other move.
+    fn is_moving(&self, shard: &ShardView) -> bool {
+        let mut targets = shard.record.replicas.iter().filter(|node| !shard.voters.contains(node));
+        !shard.is_settled
+            && self.layout.has_majority(&shard.record.replicas)
+            && targets.all(|node| self.layout.is_alive(*node))
+    }
+
+    /// Whether a shard may take a move that can wait. A shard that lacks a replica does not.
+    fn is_at_rest(&self, shard: &ShardView) -> bool {
+        shard.is_settled
+            && !self.changed.contains(&shard.record.shard)
+            && shard.record.replicas.iter().all(|node| self.layout.presence(*node) == Presence::Running)
+    }
+
+    fn is_removed_while_down(&self, node: NodeId) -> bool {
+        self.layout.duty(node) == Duty::Leaving && !self.layout.is_alive(node)
+    }
+
+    /// Resets an unfinished move to the actual voters, if it is no longer needed or cannot finish.
+    fn cancel(&self, shard: &ShardView) -> Option<Move> {
+        let (layout, record) = (&self.layout, &shard.record);
+        let voters = Vec::from_iter(shard.voters.iter().copied());
+        let is_gone =
+            |node: &NodeId| layout.presence(*node) >= Presence::Failed || self.is_removed_while_down(*node);
+        let missing = || record.replicas.iter().copied().filter(|node| !layout.is_alive(*node));
+        let is_stuck = !layout.has_majority(&record.replicas) && missing().all(|node| is_gone(&node));
+        let failed = missing().find(|node| is_gone(node) && (is_stuck || !voters.contains(node)));
+        let returned = voters.iter().copied().find(|node| {
+            layout.presence(*node) == Presence::Returning
+                && layout.is_active(*node)
+                && layout.is_sound(record.shard, *node)
+                && !record.replicas.contains(node)
+        });
+        let reason = failed.map(Reason::Failed).or(returned.map(Reason::Returned))?;
+        let is_kept = voters.contains(&record.preferred) && layout.is_alive(record.preferred);
+        let preferred = if is_kept { record.preferred } else { layout.best_leader(&voters)? };
+        layout.has_majority(&voters).then_some(Move {
+            record: ShardRecord { shard: record.shard, replicas: voters, preferred },
+            reason,
+        })
+    }
+
+    /// Gives a shard that is still moving to its second replica the third, because two voters tolerate no failure.
+    fn extend_pair(&self, shard: &ShardView) -> Option<Move> {
+        self.grow(shard).filter(|_| shard.record.replicas.len() == 2)
+    }
+
+    /// Plans a move towards the right nodes and the right number of copies.
+    fn mend(&self, shard: &ShardView) -> Option<Move> {
+        let (layout, replicas) = (&self.layout, &shard.record.replicas);
+        if !shard.is_settled && !replicas.iter().any(|node| self.is_removed_while_down(*node)) {
+            return None;
+        }
+        // Leaving nodes come before drained ones, and dead nodes before live ones.
+        let misplaced = replicas.iter().copied().filter(|node| !layout.is_active(*node));
+        let misplaced =
+            misplaced.min_by_key(|node| (Reverse(layout.duty(*node)), layout.is_alive(*node), *node));
+        self.shrink(shard)
+            .or_else(|| self.evict(shard, misplaced?))
+            .or_else(|| self.repair(shard))
+            .or_else(|| self.grow(shard))
+    }
+
+    fn move_from(&self, shard: &ShardView, node: NodeId, duty: Duty, room: Room) -> Option<ShardRecord> {
+        let mut replicas = without(shard, node);
+        replicas.push(self.layout.target(shard, &replicas, duty, room)?);
+        self.layout.with_replicas(shard, replicas)
+    }
+
+    /// Moves a replica off a drained or leaving node.
+    fn evict(&self, shard: &ShardView, node: NodeId) -> Option<Move> {
+        let move_to = |duty| self.move_from(shard, node, duty, Room::Preferred);
+        if self.layout.duty(node) != Duty::Leaving {
+            return Some(Move { record: move_to(Duty::Full)?, reason: Reason::Drained(node) });
+        }
+        let rest = without(shard, node);
+        // A drained node gets the replica only if the shard would otherwise have a single copy.
+        let needs_any_node = rest.len() < self.layout.copies_min(shard);
+        // The removal's plan has promised a copy if there is a node for it, so a full disk makes the removal wait.
+        let has_spare_node = self.layout.spare_nodes(&shard.record, Duty::Full).next().is_some();
+        let record = move_to(Duty::Full)
+            .or_else(|| needs_any_node.then(|| move_to(Duty::Drained)).flatten())
+            .or_else(|| self.layout.with_replicas(shard, rest).filter(|_| !has_spare_node))?;
+        Some(Move { record, reason: Reason::Leaving(node) })
+    }
+
+    /// Rebuilds a lost node's replica. Without a target the replica stays, because its node may return.
+    fn repair(&self, shard: &ShardView) -> Option<Move> {
+        let mut replicas = shard.record.replicas.iter().copied();
+        let lost = replicas.find(|node| self.layout.presence(*node) == Presence::Lost && !self.is_held)?;
+        Some(Move {
+            record: self.move_from(shard, lost, Duty::Full, Room::Required)?,
+            reason: Reason::Lost(lost),
+        })
+    }
+
+    /// Adds a replica. A single replica gets two at once, because two voters tolerate no failure.
+    fn grow(&self, shard: &ShardView) -> Option<Move> {
+        let mut replicas = shard.record.replicas.clone();
+        let goal = (replicas.len() + 1).max(3).min(shard.wanted());
+        while replicas.len() < goal
+            && let Some(target) =
+                self.layout.target(shard, &replicas, Duty::Full, room_to_grow(self.view, replicas.len()))
+        {
+            replicas.push(target);
+        }
+        let has_grown = replicas.len() > shard.record.replicas.len();
+        let record = has_grown.then(|| self.layout.with_replicas(shard, replicas))??;
+        Some(Move { record, reason: Reason::TooFew })
+    }
+
+    /// Drops the least useful replica.
+    fn shrink(&self, shard: &ShardView) -> Option<Move> {
+        let (layout, replicas) = (&self.layout, &shard.record.replicas);
+        // Dropping the replica of a node that has just returned would look like an unfinished repair.
+        let is_returning = |node: &NodeId| layout.presence(*node) == Presence::Returning;
+        if replicas.len() <= shard.wanted() || !self.view.may_shrink || replicas.iter().any(is_returning) {
+            return None;
+        }
+        let spare = replicas.iter().copied().min_by_key(|node| {
+            (
+                Reverse(layout.duty(*node)),
+                layout.is_sound(shard.record.shard, *node),
+                !layout.is_too_full(*node),
+                layout.zone_conflicts(&without(shard, *node)),
+                (!shard.removed.contains(node), shard.added.contains(node)),
+                Reverse(layout.replica_count(*node)),
+                *node == shard.record.preferred,
+                *node,
+            )
+        })?;
+        Some(Move { record: layout.with_replicas(shard, without(shard, spare))?, reason: Reason::TooMany })
+    }
+
+    /// Moves replicas off the nodes that are too full: first those that keep their spread over zones, and of these the
+    /// largest.
+    fn make_space(&mut self) {
+        let view = self.view;
+        for node in view.nodes.iter().map(|node| node.node) {
+            while self.slots > 0 && self.layout.is_too_full(node) {
+                let held = view.shards.iter().filter(|shard| shard.record.replicas.contains(&node));
+                let moves = held.filter(|shard| self.is_at_rest(shard)).filter_map(|shard| {
+                    Some((shard, self.move_from(shard, node, Duty::Full, Room::Required)?))
+                });
+                let best = moves.min_by_key(|(shard, moved)| {
+                    let conflicts = |record: &ShardRecord| self.layout.zone_conflicts(&record.replicas);
+                    (conflicts(moved) > conflicts(&shard.record), Reverse(self.layout.bytes(moved.shard)))
+                });
+                let Some((shard, record)) = best else { break };
+                self.slots -= 1;
+                self.record(shard, Move { record, reason: Reason::Space(node) });
             }
         }
-        None
+    }
+
+    /// Moves a replica to another zone.
+    fn spread(&self, shard: &ShardView) -> Option<Move> {
+        let conflicts = |record: &ShardRecord| self.layout.zone_conflicts(&record.replicas);
+        let now = conflicts(&shard.record);
+        if now == 0 || !self.is_at_rest(shard) {
+            return None;
+        }
+        let replicas = shard.record.replicas.iter();
+        let moves = replicas.filter_map(|node| self.move_from(shard, *node, Duty::Full, Room::RequiredIfAny));
+        let is_steady = |record: &ShardRecord| {
+            record.replicas.iter().all(|node| self.layout.presence(*node) == Presence::Running)
+        };
+        let record =
+            moves.filter(|record| conflicts(record) < now && is_steady(record)).min_by_key(conflicts)?;
+        Some(Move { record, reason: Reason::Zones })
+    }
+
+    /// Plans a move from a node with many replicas to a node with few, without worsening the shard's spread over zones.
+    fn balance(&self) -> Option<(&'a ShardView, Move)> {
+        let layout = &self.layout;
+        let nodes =
+            layout.nodes().filter(|node| node.duty == Duty::Full && node.presence == Presence::Running);
+        let mut nodes: Vec<NodeId> = nodes.map(|node| node.node).collect();
+        nodes.sort_unstable_by_key(|node| (layout.replica_count(*node), *node));
+        nodes.iter().find_map(|emptiest| {
+            let is_fuller =
+                |node: &&NodeId| layout.replica_count(**node) >= layout.replica_count(*emptiest) + 2;
+            nodes.iter().rev().take_while(is_fuller).find_map(|fullest| self.shift(*fullest, *emptiest))
+        })
+    }
+
+    fn shift(&self, from: NodeId, to: NodeId) -> Option<(&'a ShardView, Move)> {
+        let layout = &self.layout;
+        let is_movable = |shard: &&ShardView| {
+            let replicas = &shard.record.replicas;
+            replicas.contains(&from)
+                && !replicas.contains(&to)
+                && !shard.added.contains(&from)
+                && !shard.removed.contains(&to)
+                && replicas.len() <= shard.wanted()
+                && self.is_at_rest(shard)
+                && layout.is_sound(shard.record.shard, to)
+                && layout.has_room(&shard.record, to, Room::RequiredIfAny)
+        };
+        let mut movable: Vec<&ShardView> = self.view.shards.iter().filter(is_movable).collect();
+        // Prefer a shard that is led by another node, so that no leader has to move.
+        movable.sort_by_key(|shard| shard.record.preferred == from);
+        movable.into_iter().find_map(|shard| {
+            let before = &shard.record.replicas;
+            let after = Vec::from_iter(before.iter().map(|node| if *node == from { to } else { *node }));
+            let keeps_spread = layout.zone_conflicts(&after) <= layout.zone_conflicts(before);
+            let record = keeps_spread.then(|| layout.with_replicas(shard, after))??;
+            Some((shard, Move { record, reason: Reason::Balance }))
+        })
     }
 
     /// Moves preferred leaders off nodes that should not lead, and balances them across the others.
-    fn balance_leaders<'s>(
-        &mut self,
-        shards: impl Iterator<Item = &'s ShardRecord> + Clone,
-    ) -> Vec<ShardRecord> {
-        let mut changed: Vec<ShardRecord> = Vec::new();
-        for shard in shards.clone() {
-            let fits = shard.replicas.contains(&shard.preferred) && self.has_full_duty(shard.preferred);
-            if !fits
-                && let Some(best) = self.best_leader(&shard.replicas).filter(|best| self.has_full_duty(*best))
+    fn balance_leaders(&mut self) {
+        let (view, limit) = (self.view, self.moves.len().saturating_add(LEADER_CHANGES_MAX));
+        for shard in &view.shards {
+            let record = &shard.record;
+            if !self.changed.contains(&record.shard)
+                && !self.layout.is_active(record.preferred)
+                && let Some(best) = self.layout.best_leader(&record.replicas)
+                && self.layout.is_active(best)
             {
-                let record = ShardRecord { preferred: best, ..shard.clone() };
-                self.take(shard, &record);
-                changed.push(record);
+                self.prefer(shard, best);
             }
         }
-        while changed.len() < LEADER_CHANGES_MAX {
-            let open = |shard: &&ShardRecord| !changed.iter().any(|done| done.shard == shard.shard);
-            let best = shards
-                .clone()
-                .filter(open)
-                .filter(|shard| self.has_full_duty(shard.preferred))
-                .filter_map(|shard| {
-                    let to = shard
-                        .replicas
-                        .iter()
-                        .copied()
-                        .filter(|node| self.has_full_duty(*node) && self.alive(*node));
-                    let to = to.min_by_key(|node| (self.leader_count(*node), *node))?;
-                    let gain = self.leader_count(shard.preferred).checked_sub(self.leader_count(to) + 2)?;
-                    Some((gain, shard, to))
-                });
-            let Some((_, shard, to)) =
-                best.max_by_key(|(gain, shard, _)| (*gain, std::cmp::Reverse(shard.shard)))
-            else {
-                break;
-            };
-            let record = ShardRecord { preferred: to, ..shard.clone() };
-            self.take(shard, &record);
-            changed.push(record);
+        while self.moves.len() < limit {
+            let layout = &self.layout;
+            let open = view.shards.iter().filter(|shard| !self.changed.contains(&shard.record.shard));
+            let gains = open.filter(|shard| layout.is_active(shard.record.preferred)).filter_map(|shard| {
+                let replicas = shard.record.replicas.iter().copied();
+                let fit = replicas.filter(|node| layout.is_active(*node) && layout.is_alive(*node));
+                let to = fit.min_by_key(|node| (layout.leader_count(*node), *node))?;
+                let gain =
+                    layout.leader_count(shard.record.preferred).checked_sub(layout.leader_count(to) + 2)?;
+                Some((gain, shard, to))
+            });
+            let best = gains.max_by_key(|(gain, shard, _)| (*gain, Reverse(shard.record.shard)));
+            let Some((_, shard, to)) = best else { break };
+            self.prefer(shard, to);
         }
-        changed
     }
-}
 
-/// Chooses the voters of the metadata group: an odd number of at most [`METADATA_VOTERS_MAX`]
-/// nodes, or both nodes of a two-node cluster. They are spread across as many zones as possible,
-/// and current voters are preferred. Drained nodes vote while there are fewer than three others, because
-/// two voters tolerate no failure and one keeps no second copy. An unreplicated cluster prefers one voter to two, so
-/// that its drained node can be stopped. The result is empty only if `current` is.
-#[must_use]
-pub fn metadata_voters(
-    node_views: &[NodeView],
-    current: &BTreeSet<NodeId>,
-    replication: u32,
-) -> BTreeSet<NodeId> {
-    let of_duty = |duty| node_views.iter().filter(move |site| site.duty == duty);
-    let mut eligible: Vec<&NodeView> = of_duty(Duty::Full).collect();
-    let missing = FAULT_TOLERANT_VOTERS_MIN.saturating_sub(eligible.len());
-    let mut drained: Vec<&NodeView> = of_duty(Duty::Drained).collect();
-    if !eligible.is_empty() && (replication > 1 || drained.len() >= missing) {
-        drained.sort_unstable_by_key(|site| (!site.alive, !current.contains(&site.node), site.node));
-        eligible.extend(drained.into_iter().take(missing));
+    fn prefer(&mut self, shard: &ShardView, leader: NodeId) {
+        let record = ShardRecord { preferred: leader, ..shard.record.clone() };
+        self.record(shard, Move { record, reason: Reason::Leader });
     }
-    let count = match eligible.len() {
-        0 => return current.clone(),
-        few @ (1 | 2) => few,
-        many => {
-            let count = many.min(METADATA_VOTERS_MAX);
-            count - (1 - count % 2)
-        }
-    };
-    let mut chosen: BTreeSet<NodeId> = BTreeSet::new();
-    let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
-    while chosen.len() < count {
-        let next = eligible.iter().filter(|site| !chosen.contains(&site.node)).min_by_key(|site| {
-            let in_zone = site.zone.as_deref().and_then(|zone| zones.get(zone)).copied().unwrap_or_default();
-            (!site.alive, in_zone, !current.contains(&site.node), site.node)
-        });
-        let Some(site) = next else { break };
-        chosen.insert(site.node);
-        if let Some(zone) = site.zone.as_deref() {
-            *zones.entry(zone).or_default() += 1;
-        }
-    }
-    chosen
 }

@@ -3,6 +3,7 @@
 
 mod access;
 mod alterations;
+mod copies;
 mod delayed;
 mod deleted;
 mod explain;
@@ -11,11 +12,12 @@ mod groups;
 mod lifecycle;
 mod limits;
 mod log;
-mod moves;
+
 mod mqtt_sessions;
 mod naive;
 mod new_queue;
 mod new_shards;
+mod planner;
 mod policies;
 mod policy_model;
 mod preconditions;

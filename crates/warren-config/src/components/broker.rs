@@ -50,6 +50,10 @@ pub struct BrokerConfig {
     pub shards: u32,
     /// The number of replicas per shard in a new cluster. Default 3.
     pub replication_factor: u32,
+    /// Whether a setting gives `replication_factor`, so that its user expects the cluster to have that number.
+    pub is_replication_factor_explicit: bool,
+    /// The time after which an unreachable node's replicas are rebuilt, in seconds. 0 turns that off. Default 900.
+    pub repair_delay_s: u64,
     /// The name of the user that a new cluster is created with. Default `guest`, with password `guest`.
     pub default_user: String,
     /// The default user's password.

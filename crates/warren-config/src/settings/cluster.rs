@@ -43,9 +43,14 @@ pub(super) const CLUSTER: &[Setting] = &[
     scalar("shards", "N")
         .default("16")
         .help("Number of shards in a new cluster (1 to 1024). `warren shards grow` adds more later"),
-    scalar("replication_factor", "N")
-        .default("3")
-        .help("Number of replicas of each shard (1 to 9), limited by the number of nodes"),
+    scalar("replication_factor", "N").default("3").help(
+        "Number of replicas of each shard in a new cluster (1 to 9), limited by the number of nodes. \
+         `warren shards replicas` changes it later",
+    ),
+    scalar("repair_delay_s", "SECONDS").default("900").help(
+        "Time after which the replicas of an unreachable node are rebuilt on the other nodes; 0 turns \
+         that off. Use the same value on all nodes",
+    ),
     scalar("cluster_secret", "SECRET").secret().help(
         "Shared secret that authenticates the nodes to each other, at least 16 bytes. Prefer \
          cluster_secret_file",

@@ -38,6 +38,10 @@ impl Command {
             Self::DeleteQueue { deletion: Some(_), .. } | Self::ForgetQueues(_) => RELEASE_0_3,
             Self::AlterQueue(_) | Self::RecordDeclarationUses(_) => RELEASE_0_4,
             Self::RecordSeenQueues(_) => Feature::UnlimitedSessions.log_format(),
+            Self::SetCopies { .. }
+            | Self::SetQueueCopies(_)
+            | Self::ApproveOlderRequests
+            | Self::RecordPlacement(_) => Feature::Copies.log_format(),
             Self::AdoptQueues { .. } => Feature::SessionOwners.log_format(),
             Self::PutUser(user) if user.old_password.is_some() => Feature::PasswordRotation.log_format(),
             Self::RecordOldPasswordLogin { .. } => Feature::PasswordRotation.log_format(),
@@ -116,6 +120,9 @@ wire_oneof! {
         SetShardReplicas(shard) <=> SetShardReplicas(shard),
         RemoveNode { node } <=> RemoveNode(pb::RemoveNode { node }),
         SetDuty { node, duty } <=> SetDuty(pb::SetDuty { node, duty }),
+        SetCopies { copies } <=> SetCopies(pb::SetCopies { copies }),
+        SetQueueCopies(copies) <=> SetQueueCopies(copies),
+        RecordPlacement(record) <=> RecordPlacement(record),
         MoveTransient { from, to } <=> MoveTransient(pb::MoveTransient { from, to }),
         CreateVhost { name } <=> CreateVhost(pb::CreateVhost { name }),
         DeleteVhost { name } <=> DeleteVhost(pb::DeleteVhost { name }),
@@ -151,6 +158,7 @@ wire_oneof! {
     }
     to_wire {
         Self::SetUserLimits { user, limits } => WireCommand::SetUserLimits((user.clone(), *limits).to_wire()),
+        Self::ApproveOlderRequests => WireCommand::ApproveOlderRequests(pb::ApproveOlderRequests {}),
         Self::Standby(change) => WireCommand::Standby(change.encode_to_vec().into()),
         Self::Conditional { command, .. } => Wire::<WireCommand>::to_wire(&**command),
     }
@@ -159,6 +167,7 @@ wire_oneof! {
             let (user, limits) = Wire::from_wire(set, CONTEXT)?;
             Self::SetUserLimits { user, limits }
         }
+        WireCommand::ApproveOlderRequests(_) => Self::ApproveOlderRequests,
         WireCommand::Standby(encoded) => {
             let change = crate::standby::Change::decode(encoded).map_err(|error| CONTEXT.malformed(error))?;
             change.kind.as_ref().ok_or(CONTEXT.unknown())?;

@@ -10,9 +10,9 @@ use warren_types::{NodeId, QueueId, UnixMillis};
 use super::topology::{BINDINGS, CONTEXT, EncodedTopology, MESSAGE_NAME, QUEUES, malformed};
 use super::wire;
 use super::{
-    AlteredQueue, DeletedQueue, Duty, ExchangeRecord, NodeRecord, ParameterRecord, PermissionRecord,
-    PolicyRecord, SeenQueues, ShardRecord, TopicPermissionRecord, UserLimits, UserRecord, VhostLimits,
-    VhostMetadata, fields,
+    AlteredQueue, DeletedQueue, Duty, ExchangeRecord, NodeRecord, OlderRequests, ParameterRecord,
+    PermissionRecord, PlacementRecord, PolicyRecord, QueueCopies, SeenQueues, ShardRecord,
+    TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata, fields,
 };
 use crate::DecodeError;
 use crate::convert::{Codec, Context, OmitDefault, Required, Wire};
@@ -29,8 +29,12 @@ pub struct ClusterRecord {
     pub id: u64,
     /// The cluster's name.
     pub name: String,
-    /// The replication factor.
+    /// The number of copies that the cluster was formed with.
     pub replication: u32,
+    /// The number of copies, if an operator has changed it since.
+    pub copies: Option<u32>,
+    /// The metadata leader's decisions.
+    pub placement: PlacementRecord,
     /// When the cluster was formed.
     pub formed: UnixMillis,
     /// The initial placement of the shards that were added after the cluster was formed, ordered by id.
@@ -127,6 +131,10 @@ pub struct Snapshot<'a> {
     pub altered_queues: Vec<Arc<AlteredQueue>>,
     /// When the clients of MQTT sessions were last connected, ordered by time and then by id.
     pub seen_queues: Vec<SeenQueues>,
+    /// The operators' numbers of copies for queues, ordered by id.
+    pub queue_copies: Vec<QueueCopies>,
+    /// The requests for copies that wait for an operator's approval.
+    pub older_requests: Option<OlderRequests>,
     /// Whether a policy, a hash exchange, a limit or a deleted queue needs log format 10.
     pub has_new_definitions: bool,
 }
@@ -184,6 +192,8 @@ impl<'a> Snapshot<'a> {
             deleted_queues: self.deleted_queues.to_wire(),
             altered_queues: self.altered_queues.to_wire(),
             seen_queues: self.seen_queues.to_wire(),
+            queue_copies: self.queue_copies.to_wire(),
+            older_requests: self.older_requests.to_wire(),
             ..pb::Snapshot::default()
         }
         .encode_to_vec()
@@ -223,6 +233,8 @@ impl<'a> Snapshot<'a> {
             deleted_queues: Wire::from_wire(message.deleted_queues, CONTEXT)?,
             altered_queues: Wire::from_wire(message.altered_queues, CONTEXT)?,
             seen_queues: Wire::from_wire(message.seen_queues, CONTEXT)?,
+            queue_copies: Wire::from_wire(message.queue_copies, CONTEXT)?,
+            older_requests: Wire::from_wire(message.older_requests, CONTEXT)?,
             pairing: message.pairing.map(Pairing::decode).transpose().map_err(malformed)?,
         })
     }

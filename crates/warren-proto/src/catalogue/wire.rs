@@ -10,7 +10,7 @@ use super::{
     VhostMetadata,
 };
 use crate::DecodeError;
-use crate::convert::{Codec, Context, Required, Wire};
+use crate::convert::{Codec, Context, OmitDefault, Required, Wire};
 use crate::generated::catalogue as pb;
 use crate::generated::catalogue::binding::Destination as WireDestination;
 use crate::generated::catalogue::queue::Host;
@@ -69,7 +69,7 @@ wire_structs! {
         reach as matches_like_rabbitmq
     }
     Applied <=> pb::Applied { revision, created, queue, deleted_queues }
-    ClusterRecord <=> pb::Cluster { id, name, replication, formed as formed_ms, added_shards }
+    ClusterRecord <=> pb::Cluster { id, name, replication, copies, placement via OmitDefault, formed as formed_ms, added_shards }
 }
 
 wire_enums! {

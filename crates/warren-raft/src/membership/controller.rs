@@ -180,7 +180,7 @@ impl Controller {
         self.restore_preferred_leaders(&shards).await;
         let Some(leader) = MetadataLeader::current(&shared) else {
             self.moved.clear();
-            self.rebalancer.reset();
+            self.rebalancer.reset(&shared);
             return;
         };
         leader.group.grants.lock().on_leading(leader.term, tokio::time::Instant::now());

@@ -86,6 +86,7 @@ impl RouteVersions {
                 | Command::AdoptQueues { .. }
                 | Command::RecordOldPasswordLogin { .. }
                 | Command::RecordSeenQueues(_)
+                | Command::RecordPlacement(_)
         ) {
             self.invalidate_all();
         }

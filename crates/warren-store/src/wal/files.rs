@@ -100,6 +100,14 @@ pub trait LogDir: Send + Sync {
     /// # Errors
     /// Returns an I/O error if the file system query fails.
     fn free_bytes(&self) -> io::Result<u64>;
+
+    /// Returns the space that is in use on the disk, in bytes. A disk in memory reports none.
+    ///
+    /// # Errors
+    /// Returns an I/O error if the file system query fails.
+    fn used_bytes(&self) -> io::Result<u64> {
+        Ok(0)
+    }
 }
 
 /// A log directory in the file system.
@@ -202,6 +210,11 @@ impl LogDir for DiskDir {
     fn free_bytes(&self) -> io::Result<u64> {
         let found = rustix::fs::statvfs(&self.path)?;
         Ok(found.f_bavail.saturating_mul(found.f_frsize))
+    }
+
+    fn used_bytes(&self) -> io::Result<u64> {
+        let found = rustix::fs::statvfs(&self.path)?;
+        Ok(found.f_blocks.saturating_sub(found.f_bfree).saturating_mul(found.f_frsize))
     }
 
     fn list(&self) -> io::Result<Vec<u64>> {

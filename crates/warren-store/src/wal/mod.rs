@@ -331,6 +331,11 @@ impl Wal {
         self.dir.free_bytes().map_err(StoreError::io("query the free disk space"))
     }
 
+    /// Returns the space that is in use on the log's disk, in bytes.
+    pub(crate) fn used_bytes(&self) -> Result<u64, StoreError> {
+        self.dir.used_bytes().map_err(StoreError::io("query the used disk space"))
+    }
+
     /// Removes spare files that are no longer needed. See [`LogDir::trim`].
     pub(crate) fn trim(&self) {
         self.dir.trim();

@@ -1,242 +1,219 @@
-//! Tests that each replica move is safe and that rebalancing terminates, in whatever order nodes join, leave
-//! and fail.
+//! Moves for nodes that join, are drained or leave, and for other numbers of copies.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    clippy::expect_used,
-    reason = "test code"
-)]
-
-use std::collections::{BTreeMap, BTreeSet};
-
-use crate::world::*;
-use proptest::prelude::*;
-use warren_catalogue::{
-    Catalogue, Duty, NodeView, ShardRecord, blocked_by_removal, metadata_voters, next_moves,
-};
+use warren_catalogue::Catalogue;
 use warren_proto::catalogue::Command;
-use warren_types::{NodeId, ShardId};
 
-fn node_view(node: u64, zone: Option<&str>) -> NodeView {
-    NodeView {
-        node: NodeId(node),
-        zone: zone.map(str::to_owned),
-        duty: Duty::Full,
-        alive: true,
-        sound: true,
-        halted: Vec::new(),
-    }
-}
+use super::*;
+use crate::world::{apply, formed_cluster, node};
 
-fn shards(count: u32, replicas: &[u64]) -> Vec<ShardRecord> {
-    let replicas: Vec<NodeId> = replicas.iter().map(|node| NodeId(*node)).collect();
-    let preferred = replicas[0];
-    (1..=count)
-        .map(|shard| ShardRecord { shard: ShardId(shard), replicas: replicas.clone(), preferred })
-        .collect()
-}
-
-fn has_majority(sites: &[NodeView], replicas: &[NodeId]) -> bool {
-    let alive = replicas
-        .iter()
-        .filter(|node| sites.iter().any(|node_view| node_view.node == **node && node_view.alive))
-        .count();
-    alive * 2 > replicas.len()
-}
-
-fn load(shards: &[ShardRecord], node: NodeId) -> usize {
-    shards.iter().filter(|shard| shard.replicas.contains(&node)).count()
-}
-
-/// Executes and checks moves until none is left. Returns the number of replicas added.
-fn run_moves(sites: &[NodeView], shards: &mut [ShardRecord], replication: u32, at_once: usize) -> usize {
-    let mut added = 0;
-    for _ in 0..10_000 {
-        let moves = next_moves(sites, shards, replication, |_| true, at_once);
-        if moves.is_empty() {
-            return added;
-        }
-        let mut replaced = 0;
-        for moved in moves {
-            let before = shards.iter_mut().find(|shard| shard.shard == moved.shard).unwrap();
-            let (old, new): (BTreeSet<_>, BTreeSet<_>) =
-                (before.replicas.iter().collect(), moved.replicas.iter().collect());
-            assert_eq!(new.len(), moved.replicas.len(), "never two replicas on a node: {moved:?}");
-            assert!(moved.replicas.contains(&moved.preferred), "{moved:?}");
-            assert_ne!(*before, moved, "a move changes something");
-            let (come, go) = (new.difference(&old).count(), old.difference(&new).count());
-            assert!(come <= 1 && go <= 1, "one replica a step: {before:?} {moved:?}");
-            if come + go > 0 {
-                replaced += 1;
-                assert!(has_majority(sites, &before.replicas) && has_majority(sites, &moved.replicas));
-                for node in new.difference(&old) {
-                    let place = sites.iter().find(|node_view| node_view.node == **node).unwrap();
-                    let is_last_resort = place.duty == Duty::Drained && new.len() <= 2;
-                    assert!(place.alive && (place.duty == Duty::Full || is_last_resort), "{place:?}");
-                }
-            }
-            added += come;
-            *before = moved;
-        }
-        assert!(replaced <= at_once);
-    }
-    panic!("the moves do not terminate: {shards:?}");
+fn blocked(model: &mut Model, node: u64) -> usize {
+    blocked_by_removal(&model.view(0), NodeId(node))
 }
 
 #[test]
 fn a_halted_replica_blocks_a_removal_only_in_its_own_shard() {
-    let sites =
-        [node_view(1, None), node_view(2, None), NodeView { halted: vec![ShardId(2)], ..node_view(3, None) }];
-    assert_eq!(blocked_by_removal(&sites, &shards(3, &[1, 2, 3]), 3, NodeId(2)), 1);
+    let mut model = Model::new(3, 3, &[1, 2, 3]);
+    model.node(3).halted = vec![ShardId(2)];
+    assert_eq!(blocked(&mut model, 2), 1);
 }
 
 #[test]
 fn a_removal_waits_while_it_would_leave_one_sound_copy() {
-    let third = || node_view(3, None);
-    for absent in
-        [NodeView { alive: false, duty: Duty::Drained, ..third() }, NodeView { sound: false, ..third() }]
-    {
-        let (mut sites, mut shards) =
-            ([node_view(1, None), node_view(2, None), absent], shards(2, &[1, 2, 3]));
-        assert_eq!(blocked_by_removal(&sites, &shards, 3, NodeId(2)), 2);
-        assert_eq!(blocked_by_removal(&sites, &shards, 3, NodeId(3)), 0, "the absent node is no copy");
-        sites[1].duty = Duty::Leaving;
-        run_moves(&sites, &mut shards, 3, 2);
-        assert!(shards.iter().all(|shard| shard.replicas.len() == 3), "{shards:?}");
-        (sites[2].alive, sites[2].sound) = (true, true);
-        run_moves(&sites, &mut shards, 3, 2);
-        assert!(shards.iter().all(|shard| shard.replicas == [NodeId(1), NodeId(3)]), "{shards:?}");
+    for is_down in [true, false] {
+        let mut model = Model::new(3, 2, &[1, 2, 3]);
+        (model.node(3).is_up, model.node(3).is_sound) = (!is_down, is_down);
+        assert_eq!((blocked(&mut model, 2), blocked(&mut model, 3)), (2, 0), "the third node is no copy");
+        model.node(2).duty = Duty::Leaving;
+        assert_eq!(model.converge(), []);
+        (model.node(3).is_up, model.node(3).is_sound) = (true, true);
+        model.converge();
+        assert_eq!(model.loads(), [2, 0, 2]);
     }
 }
 
 #[test]
 fn a_drained_node_takes_the_second_copy_when_no_other_node_can() {
-    let with_duty = |node, duty| NodeView { duty, ..node_view(node, None) };
-    let sites = [node_view(1, None), with_duty(2, Duty::Leaving), with_duty(3, Duty::Drained)];
-    let mut shards = shards(1, &[1, 2]);
-    run_moves(&sites, &mut shards, 3, 2);
-    assert_eq!(shards[0].replicas, [NodeId(1), NodeId(3)]);
+    let mut model = Model::new(3, 1, &[1, 2]);
+    (model.node(2).duty, model.node(3).duty) = (Duty::Leaving, Duty::Drained);
+    model.converge();
+    assert_eq!(model.loads(), [1, 0, 1]);
 }
 
 #[test]
-fn growing_to_three_nodes_replicates_all_shards_and_balances_leaders() {
-    let sites = [node_view(1, None), node_view(2, None), node_view(3, None)];
-    let mut shards = shards(16, &[1]);
-    assert_eq!(run_moves(&sites, &mut shards, 3, 2), 32, "no replica moves twice");
-    assert!(shards.iter().all(|shard| shard.replicas.len() == 3));
+fn a_shard_grows_from_one_replica_to_three_in_one_step_and_leaders_are_balanced() {
+    let mut model = Model::new(3, 16, &[1]);
+    assert_eq!(model.converge().len(), 16);
+    assert_eq!(model.sizes(), [3; 16]);
     for node in 1..=3 {
-        let led = shards.iter().filter(|shard| shard.preferred == NodeId(node)).count();
+        let led = model.shards.iter().filter(|shard| shard.record.preferred == NodeId(node)).count();
         assert!((5..=6).contains(&led), "{led}");
     }
 }
 
 #[test]
+fn a_shard_that_is_moving_to_its_second_replica_gets_the_third_at_once() {
+    let mut model = Model::new(2, 4, &[1]);
+    model.is_copying = false;
+    model.converge();
+    assert_eq!(model.sizes(), [2, 2, 1, 1], "two moves at a time");
+    model.add(None);
+    model.converge();
+    assert_eq!(model.sizes(), [3, 3, 1, 1]);
+    // Right after a restart, no leader has reported the state of its shard yet.
+    let mut view = Model::new(3, 4, &[1, 2]).view(0);
+    view.shards.iter_mut().for_each(|shard| shard.is_settled = false);
+    assert!(next_moves(&view, 2).iter().all(|moved| moved.reason == Reason::Leader));
+}
+
+#[test]
 fn a_new_node_gets_its_share_and_nothing_else_moves() {
-    let sites: Vec<NodeView> = (1..=4).map(|node| node_view(node, None)).collect();
-    let mut shards = shards(16, &[1, 2, 3]);
-    // 48 replicas, 12 per node.
-    assert_eq!(run_moves(&sites, &mut shards, 3, 2), 12);
-    assert!((1..=4).all(|node| load(&shards, NodeId(node)) == 12));
+    let mut model = Model::new(4, 16, &[1, 2, 3]);
+    assert_eq!(model.converge().len(), 12);
+    assert_eq!(model.loads(), [12; 4]);
 }
 
 #[test]
 fn without_a_spare_node_leaving_replicas_are_dropped_and_drained_ones_stay() {
-    let mut sites = vec![node_view(1, None), node_view(2, None), node_view(3, None)];
-    let mut shards = shards(4, &[1, 2, 3]);
-    sites[0].duty = Duty::Drained;
-    assert_eq!(run_moves(&sites, &mut shards, 3, 2), 0);
-    assert!(shards.iter().all(|shard| shard.replicas.len() == 3 && shard.preferred != NodeId(1)));
-    sites[0].duty = Duty::Leaving;
-    run_moves(&sites, &mut shards, 3, 2);
-    assert!(shards.iter().all(|shard| shard.replicas.len() == 2 && !shard.replicas.contains(&NodeId(1))));
+    let mut model = Model::new(3, 4, &[1, 2, 3]);
+    model.node(1).duty = Duty::Drained;
+    assert_eq!(model.converge(), []);
+    assert!(model.shards.iter().all(|shard| shard.record.preferred != NodeId(1)));
+    model.node(1).duty = Duty::Leaving;
+    model.converge();
+    assert_eq!(model.loads(), [0, 4, 4]);
 }
 
 #[test]
 fn the_only_replica_on_a_dead_node_is_not_moved() {
-    let mut sites = vec![node_view(1, None), node_view(2, None)];
-    sites[0].duty = Duty::Leaving;
-    sites[0].alive = false;
-    let before = shards(2, &[1]);
-    let mut after = before.clone();
-    run_moves(&sites, &mut after, 1, 2);
-    assert!(after.iter().all(|shard| shard.replicas == before[0].replicas));
+    let mut model = Model::new(2, 2, &[1]);
+    (model.node(1).duty, model.node(1).is_up) = (Duty::Leaving, false);
+    assert_eq!(model.pass(2 * DELAY_S), []);
 }
 
 #[test]
-fn a_shard_waiting_for_a_lost_node_is_reassigned_and_blocks_no_other_move() {
-    let mut sites: Vec<NodeView> = (1..=5).map(|node| node_view(node, None)).collect();
-    let mut all = shards(2, &[1, 2, 3]);
-    all[0].replicas = vec![NodeId(1), NodeId(2), NodeId(4)];
-    sites[3].alive = false;
-    sites[3].duty = Duty::Leaving;
-    sites[2].duty = Duty::Leaving;
-    let moves = next_moves(&sites, &all, 3, |shard| shard.shard != ShardId(1), 1);
-    assert_eq!(moves[0].replicas, [NodeId(1), NodeId(2), NodeId(5)]);
+fn a_move_to_a_failed_node_is_cancelled_and_blocks_no_other() {
+    let mut model = Model::new(5, 3, &[1, 2, 3]);
+    (model.concurrency, model.is_copying, model.node(3).duty) = (1, false, Duty::Drained);
+    assert_eq!(model.converge()[0].record.replicas, ids(&[1, 2, 4]));
+    (model.node(4).is_up, model.is_copying) = (false, true);
+    model.pass(25);
+    assert_eq!(model.loads()[2..], [0, 1, 2]);
+    assert_eq!(model.pass(15)[0].reason, Reason::Failed(NodeId(4)));
+    assert_eq!(model.loads()[2..], [0, 0, 3]);
 }
 
 #[test]
-fn concurrent_moves_are_limited_and_a_moving_shard_is_left_alone() {
-    let sites: Vec<NodeView> = (1..=3).map(|node| node_view(node, None)).collect();
-    let all = shards(8, &[1]);
-    let grown = |settled: &dyn Fn(&ShardRecord) -> bool| -> Vec<u32> {
-        let moves = next_moves(&sites, &all, 3, settled, 2);
-        moves.iter().filter(|moved| moved.replicas.len() > 1).map(|moved| moved.shard.0).collect()
-    };
-    assert_eq!(grown(&|_| true), [1, 2]);
-    assert_eq!(grown(&|shard| shard.shard != ShardId(1)), [2]);
-    assert_eq!(grown(&|shard| shard.shard.0 > 2), [0_u32; 0]);
+fn a_move_that_has_lost_its_majority_is_reset_to_the_voters() {
+    let mut model = Model::new(2, 1, &[1]);
+    model.is_copying = false;
+    model.converge();
+    (model.node(2).is_up, model.node(2).duty) = (false, Duty::Leaving);
+    model.converge();
+    assert_eq!(model.loads(), [1, 0]);
 }
 
 #[test]
 fn replicas_in_one_zone_are_spread_when_a_zone_is_added() {
-    let sites = [
-        node_view(1, Some("a")),
-        node_view(2, Some("a")),
-        node_view(3, Some("a")),
-        node_view(4, Some("b")),
-        node_view(5, Some("c")),
-    ];
-    let mut all = shards(6, &[1, 2, 3]);
-    run_moves(&sites, &mut all, 3, 2);
-    for shard in &all {
-        assert!(shard.replicas.contains(&NodeId(4)) && shard.replicas.contains(&NodeId(5)), "{shard:?}");
+    let mut model = Model::balanced("aaa", 6);
+    "bc".chars().for_each(|zone| model.add(Some(zone)));
+    model.converge();
+    assert_eq!(model.loads(), [2, 2, 2, 6, 6]);
+}
+
+#[test]
+fn the_number_of_copies_rises_and_falls_as_forecast_without_other_moves() {
+    let mut model = Model::balanced("aabbc", 10);
+    for (copies, reason) in [(5, Reason::TooFew), (3, Reason::TooMany)] {
+        model.copies = copies;
+        let mut view = model.view(0);
+        let changes = forecast(&mut view);
+        assert_eq!(changes.iter().map(|change| change.added.len() + change.removed.len()).sum::<usize>(), 20);
+        let moves = model.converge();
+        assert!(moves.len() == 20 && moves.iter().all(|moved| moved.reason == reason), "{moves:?}");
+        assert_eq!(model.sizes(), [usize::try_from(copies).unwrap(); 10]);
     }
+    assert_eq!(model.loads(), [5, 5, 5, 5, 10]);
+}
+
+#[test]
+fn no_copy_is_dropped_before_all_requests_have_been_read() {
+    let mut view = Model::new(5, 1, &[1, 2, 3, 4, 5]).view(0);
+    assert_eq!(next_moves(&view, 2)[0].reason, Reason::TooMany);
+    view.may_shrink = false;
+    assert_eq!(next_moves(&view, 2), []);
+}
+
+#[test]
+fn a_shard_keeps_requested_copies_until_no_queue_has_needed_them_for_the_delay() {
+    let mut model = Model::balanced("-----", 5);
+    for _ in 0..3 {
+        model.shards[0].request = 5;
+        model.converge();
+        model.shards[0].request = 0;
+        assert_eq!(model.pass(DELAY_S - 10), []);
+        model.change_leader();
+    }
+    model.shards[0].request = 4;
+    model.pass(DELAY_S / 2);
+    model.shards[0].request = 0;
+    assert_eq!(model.pass(DELAY_S / 2 + 30).len(), 1, "a queue has just needed four");
+    model.pass(DELAY_S);
+    assert_eq!((model.sizes(), model.record.clone()), (vec![3; 5], PlacementRecord::default()));
+}
+
+#[test]
+fn a_request_beyond_the_nodes_is_reported_but_a_small_cluster_is_not() {
+    let mut model = Model::balanced("--", 2);
+    assert_eq!(model.obstacles(), []);
+    model.shards[1].request = 4;
+    let unmet = Obstacle::TooFew { shard: ShardId(2), replicas: 2, wanted: 4, shortage: Shortage::Nodes };
+    assert_eq!(model.obstacles(), [unmet]);
+}
+
+#[test]
+fn an_operator_chooses_the_node_that_gains_or_loses_a_replica() {
+    let mut view = Model::new(5, 1, &[1, 2, 3]).view(0);
+    (view.shards[0].copies, view.shards[0].added) = (4, [NodeId(5)].into());
+    assert_eq!(next_moves(&view, 2)[0].record.replicas, ids(&[1, 2, 3, 5]));
+    (view.shards[0].copies, view.shards[0].removed) = (2, [NodeId(3)].into());
+    assert_eq!(next_moves(&view, 2)[0].record.replicas, ids(&[1, 2]));
 }
 
 #[test]
 fn metadata_voters_are_odd_at_most_five_and_stable() {
-    let voters = |sites: &[NodeView], current: &[u64]| -> Vec<u64> {
-        let current = current.iter().map(|node| NodeId(*node)).collect();
-        metadata_voters(sites, &current, 3).iter().map(|node| node.0).collect()
+    // Each letter is a node: active, drained, leaving, unreachable, failed or (x) lost.
+    let with_copies = |copies, nodes: &str, current: &[u64]| -> Vec<u64> {
+        let mut view = Model::new(nodes.len(), 0, &[1]).view(0);
+        for (node, state) in view.nodes.iter_mut().zip(nodes.chars()) {
+            node.duty = [('d', Duty::Drained), ('l', Duty::Leaving)]
+                .iter()
+                .find(|one| one.0 == state)
+                .map_or(Duty::Full, |one| one.1);
+            let presences = [('u', Presence::Unreachable), ('f', Presence::Failed), ('x', Presence::Lost)];
+            node.presence =
+                presences.iter().find(|one| one.0 == state).map_or(Presence::Running, |one| one.1);
+        }
+        view.copies = copies;
+        metadata_voters(&view, &ids(current).into_iter().collect()).iter().map(|node| node.0).collect()
     };
-    let mut sites: Vec<NodeView> = (1..=7).map(|node| node_view(node, None)).collect();
-    assert_eq!(voters(&sites[..1], &[1]), [1]);
-    assert_eq!(voters(&sites[..2], &[1]), [1, 2]);
-    assert_eq!(voters(&sites[..4], &[2, 3, 4]), [2, 3, 4]);
-    assert_eq!(voters(&sites, &[3, 4, 5, 6, 7]), [3, 4, 5, 6, 7]);
-    sites[4].duty = Duty::Leaving;
-    assert_eq!(voters(&sites, &[3, 4, 5, 6, 7]), [1, 3, 4, 6, 7]);
-    sites[5].alive = false;
-    assert_eq!(voters(&sites, &[1, 3, 4, 6, 7]), [1, 2, 3, 4, 7]);
+    let voters = |nodes, current: &[u64]| with_copies(3, nodes, current);
+    assert_eq!(voters("a", &[1]), [1]);
+    assert_eq!(voters("aa", &[1]), [1, 2]);
+    assert_eq!(voters("aaaa", &[2, 3, 4]), [2, 3, 4]);
+    assert_eq!(voters("aaaaaua", &[3, 4, 5, 6, 7]), [3, 4, 5, 6, 7]);
+    assert_eq!(voters("aaaalaa", &[3, 4, 5, 6, 7]), [1, 3, 4, 6, 7]);
+    assert_eq!(voters("aaaalfa", &[1, 3, 4, 6, 7]), [1, 2, 3, 4, 7]);
+    assert_eq!(voters("faaaa", &[1, 2, 3, 4, 5]), [1, 2, 3, 4, 5]);
+    assert_eq!(voters("xuaaa", &[1, 2, 3, 4, 5]), [3, 4, 5]);
+    assert_eq!(voters("xxaaa", &[2, 3, 4]), [3, 4, 5]);
     // With one voter, a disk failure loses the metadata. With two voters, both must be up.
-    let mut three: Vec<NodeView> = (1..=3).map(|node| node_view(node, None)).collect();
-    three[0].duty = Duty::Drained;
-    assert_eq!(voters(&three, &[1, 2, 3]), [1, 2, 3]);
-    assert_eq!(voters(&three, &[2, 3]), [1, 2, 3]);
-    three[1].duty = Duty::Drained;
-    assert_eq!(voters(&three, &[1, 2, 3]), [1, 2, 3]);
-    assert_eq!(voters(&three, &[3]), [1, 2, 3]);
-    assert_eq!(voters(&three[1..], &[2, 3]), [2, 3], "one voter would hold the only copy");
-    let unreplicated = metadata_voters(&three[1..], &[NodeId(2), NodeId(3)].into(), 1);
-    assert_eq!(unreplicated, [NodeId(3)].into(), "the drained node holds no shard, and may be stopped");
-    three[1].duty = Duty::Leaving;
-    assert_eq!(voters(&three, &[1, 2, 3]), [1, 3], "a removal during maintenance");
-    for node_view in &mut sites {
-        node_view.duty = Duty::Leaving;
+    for (nodes, current) in [("daa", &[1, 2, 3][..]), ("daa", &[2, 3]), ("dda", &[3]), ("xaa", &[1, 2, 3])] {
+        assert_eq!(voters(nodes, current), [1, 2, 3], "{nodes}");
     }
-    assert_eq!(voters(&sites, &[3, 4]), [3, 4], "the set of voters is never empty");
+    assert_eq!(voters("da", &[1, 2]), [1, 2], "one voter would hold the only copy");
+    assert_eq!(with_copies(1, "da", &[1, 2]), [2], "the drained node holds no shard, and may be stopped");
+    assert_eq!(voters("dla", &[1, 2, 3]), [1, 3], "a removal during maintenance");
+    assert_eq!(voters("llll", &[3, 4]), [3, 4], "the set of voters is never empty");
 }
 
 #[test]
@@ -259,71 +236,4 @@ fn a_removed_node_cannot_rejoin_and_the_last_full_node_cannot_be_drained() {
     apply(&mut catalogue, duty(3, Duty::Drained));
     assert_eq!(catalogue.node(NodeId(3)).unwrap().duty, Duty::Drained);
     assert_eq!(Catalogue::decode(&catalogue.encode()).unwrap().encode(), catalogue.encode());
-}
-
-#[derive(Clone, Debug)]
-enum Step {
-    Add(Option<u8>),
-    Kill(usize),
-    Revive(usize),
-    Duty(usize, Duty),
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        proptest::option::of(0..3_u8).prop_map(Step::Add),
-        (0..8_usize).prop_map(Step::Kill),
-        (0..8_usize).prop_map(Step::Revive),
-        (0..8_usize, proptest::sample::select(Duty::ALL.to_vec()))
-            .prop_map(|(node, duty)| Step::Duty(node, duty)),
-    ]
-}
-
-proptest! {
-    #[test]
-    fn moves_are_always_safe_and_terminate(
-        first in 1..5_u64, count in 1..20_u32, replication in 1..5_u32, at_once in 1..4_usize,
-        steps in proptest::collection::vec(step(), 1..12),
-    ) {
-        let mut sites: Vec<NodeView> = (1..=first).map(|node| node_view(node, None)).collect();
-        let mut shards = shards(count, &[1]);
-        run_moves(&sites, &mut shards, replication, at_once);
-        for step in steps {
-            match step {
-                Step::Add(zone) if sites.len() < 8 => {
-                    let zone = zone.map(|zone| zone.to_string());
-                    sites.push(node_view(sites.len() as u64 + 1, zone.as_deref()));
-                }
-                Step::Add(_) => {}
-                Step::Kill(node) => if let Some(node_view) = sites.get_mut(node) { node_view.alive = false },
-                Step::Revive(node) => if let Some(node_view) = sites.get_mut(node) { node_view.alive = true },
-                Step::Duty(node, duty) => {
-                    let others = |(i, node_view): &(usize, &NodeView)| *i != node && node_view.duty == Duty::Full;
-                    let others = sites.iter().enumerate().filter(others);
-                    if (duty == Duty::Full || others.count() > 0) && let Some(node_view) = sites.get_mut(node) {
-                        node_view.duty = duty;
-                    }
-                }
-            }
-            run_moves(&sites, &mut shards, replication, at_once);
-        }
-        // Once all nodes are alive, leaving nodes have no replicas, and the load is even where zones allow
-        // it.
-        for node_view in &mut sites {
-            node_view.alive = true;
-            node_view.zone = None;
-        }
-        run_moves(&sites, &mut shards, replication, at_once);
-        let full: Vec<&NodeView> = sites.iter().filter(|node_view| node_view.duty == Duty::Full).collect();
-        let loads: BTreeMap<NodeId, usize> =
-            sites.iter().map(|node_view| (node_view.node, load(&shards, node_view.node))).collect();
-        for node_view in sites.iter().filter(|node_view| node_view.duty == Duty::Leaving) {
-            prop_assert_eq!(loads[&node_view.node], 0);
-        }
-        let want = (replication as usize).min(full.len());
-        prop_assert!(shards.iter().all(|shard| shard.replicas.len() >= want));
-        let most = full.iter().map(|node_view| loads[&node_view.node]).max().unwrap();
-        let least = full.iter().map(|node_view| loads[&node_view.node]).min().unwrap();
-        prop_assert!(most - least <= 1, "{:?}", loads);
-    }
 }

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use warren_api::problems::{CERTIFICATE_WARNING_DAYS, Findings, kinds};
 use warren_broker::admin::{HealthReport, Operator};
+use warren_types::dates::unix_ms;
 
 use crate::server::listeners::{Listener, deadline};
 
@@ -12,6 +13,8 @@ use crate::server::listeners::{Listener, deadline};
 const NODE_CERTIFICATE_FORMAT: u32 = 12;
 /// The same for `corrupt_saved_messages`.
 const SAVED_MESSAGES_FORMAT: u32 = 12;
+/// The same for the problems of repairs and of the numbers of copies.
+const COPIES_FORMAT: u32 = 12;
 
 pub(crate) fn local_findings(admin: &Operator, listeners: &[Listener], is_suspended: bool) -> Findings {
     let (mut findings, name, nodes) = (Findings::default(), admin.node_name(), admin.nodes());
@@ -46,6 +49,10 @@ pub(crate) fn local_findings(admin: &Operator, listeners: &[Listener], is_suspen
         for file in admin.corrupt_saved_files() {
             findings.add_on_node(kinds::CORRUPT_SAVED_MESSAGES, &name, format!("{file} on {name}"));
         }
+    }
+    if admin.log_formats().enabled >= COPIES_FORMAT {
+        let now_ms = unix_ms(SystemTime::now());
+        admin.copy_problems().iter().for_each(|problem| problem.check(now_ms, &mut findings));
     }
     findings
 }

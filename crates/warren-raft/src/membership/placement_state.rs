@@ -1,0 +1,53 @@
+//! What the metadata leader's planning shares with the broker: its decisions, and what it is waiting for.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::broadcast;
+use warren_catalogue::planner::{Demand, Obstacle};
+use warren_types::{NodeId, ShardId};
+
+/// The number of decisions that wait for a subscriber. One pass can change the number of copies of every shard.
+const DECISIONS_MAX: usize = 2048;
+
+/// A decision about placement, for operators.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decision {
+    /// The kind of decision, without names.
+    pub action: &'static str,
+    /// The shard or node that it is about.
+    pub subject: String,
+    /// A sentence that says what happens, and why.
+    pub summary: String,
+}
+
+/// The result of the metadata leader's last pass.
+#[derive(Clone, Debug, Default)]
+pub struct PlacementReport {
+    /// The reasons why shards do not have their copies.
+    pub obstacles: Vec<Obstacle>,
+    /// The time until each unreachable node's replicas are rebuilt. It is empty if repairs are off.
+    pub time_to_repair: BTreeMap<NodeId, Duration>,
+    /// What the shards' queues ask for.
+    pub demands: Arc<BTreeMap<ShardId, Demand>>,
+}
+
+pub(crate) struct SharedPlacement {
+    /// Empty unless this node is the metadata leader.
+    pub(crate) report: Mutex<PlacementReport>,
+    pub(crate) decisions: broadcast::Sender<Decision>,
+    /// Held while a thread measures the disk.
+    pub(crate) measuring: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Default for SharedPlacement {
+    fn default() -> Self {
+        Self {
+            report: Mutex::default(),
+            decisions: broadcast::Sender::new(DECISIONS_MAX),
+            measuring: Arc::default(),
+        }
+    }
+}
