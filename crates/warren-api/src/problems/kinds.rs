@@ -305,7 +305,7 @@ kinds! {
     LEGACY_POLICIES = warning("legacy_policies", "policies keep their legacy reach")
         .summary("Policies keep their legacy reach, and may match other queues than in RabbitMQ: {}")
         .remedy("First check which limits would apply with RabbitMQ's reach, because they can delete messages; \
-            see \"Legacy reach\" in docs/applications/queues.md. Once the upgrade is complete, set each again with \
+            see \"Legacy reach\" in docs/reference/upgrading.md. Once the upgrade is complete, set each again with \
             `warren policies set`")
         .for_vhost_users();
     STUCK_CONSUMERS = warning("stuck_consumers", "consumers are stuck")
