@@ -15,6 +15,8 @@ NO_PACKAGES=3
 
 say() { printf '%s\n' "$*"; }
 version=$(awk -F'"' '/^version/ { print $2; exit }' Cargo.toml)
+# A wheel's version has no hyphen, even that of a prerelease.
+wheel_version=${version//-/}
 native=$(native_architecture)
 # The names under which the program does what RabbitMQ's tools do.
 mapfile -t commands <deploy/package/commands.txt
@@ -158,7 +160,7 @@ done
 
 # Otherwise SHA256SUMS would list an earlier commit's files for an architecture that is not built now.
 mkdir -p dist
-rm -f dist/warren[-_]"$version"[-_]*
+rm -f dist/warren[-_]"$version"[-_]* dist/warren_broker-"$wheel_version"-*
 for candidate in "${architectures[@]}"; do
     select_architecture "$candidate"
     write_archives
@@ -168,6 +170,6 @@ done
 [ ${#images[@]} = 0 ] || python3 deploy/docker/oci.py "dist/warren-$version-oci.tar" "${images[@]}"
 
 cd dist
-sha256sum -- "warren"*"$version"* >SHA256SUMS
+sha256sum -- warren[-_]"$version"[-_]* warren_broker-"$wheel_version"-* >SHA256SUMS
 ls -l
 for reason in "${skipped[@]}"; do say "skipped $reason"; done

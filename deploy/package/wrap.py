@@ -16,6 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
+# On PyPI, the name `warren` belongs to another project. The module and the command are still `warren`.
+DISTRIBUTION = "warren-broker"
 NPM_CPUS = {"x86_64": "x64", "aarch64": "arm64"}
 # The earliest time that a ZIP file can store.
 ZIP_EPOCH = 315532800
@@ -41,17 +43,18 @@ class Release:
 def write_wheel(release: Release, directory: Path) -> Path:
     # A wheel's file name separates its fields with hyphens.
     version = release.version.replace("-", "")
+    stem = f"{DISTRIBUTION.replace('-', '_')}-{version}"
     tag = f"py3-none-manylinux_{'_'.join(release.glibc.split('.')[:2])}_{release.machine}"
-    info = f"warren-{version}.dist-info"
+    info = f"{stem}.dist-info"
     metadata = (
-        f"Metadata-Version: 2.1\nName: warren\nVersion: {version}\nSummary: {release.summary}\n"
+        f"Metadata-Version: 2.1\nName: {DISTRIBUTION}\nVersion: {version}\nSummary: {release.summary}\n"
         "License: Apache-2.0\nRequires-Python: >=3.8\n"
     )
     wheel = f"Wheel-Version: 1.0\nGenerator: warren\nRoot-Is-Purelib: false\nTag: {tag}\n"
     modules = sorted((HERE / "python/warren").glob("*.py"))
     files: Files = {
         **{f"warren/{module.name}": (module.read_bytes(), 0o644) for module in modules},
-        f"warren-{version}.data/scripts/warren": (release.binary, 0o755),
+        f"{stem}.data/scripts/warren": (release.binary, 0o755),
         **{f"{info}/{name}": (content, 0o644) for name, content in release.documents.items()},
         f"{info}/METADATA": (metadata.encode(), 0o644),
         f"{info}/WHEEL": (wheel.encode(), 0o644),
@@ -59,7 +62,7 @@ def write_wheel(release: Release, directory: Path) -> Path:
     record = "".join(f"{name},sha256={digest(data)},{len(data)}\n" for name, (data, _) in files.items())
     files[f"{info}/RECORD"] = (f"{record}{info}/RECORD,,\n".encode(), 0o644)
 
-    path = directory / f"warren-{version}-{tag}.whl"
+    path = directory / f"{stem}-{tag}.whl"
     with zipfile.ZipFile(path, "w") as archive:
         for name, (content, mode) in files.items():
             entry = zipfile.ZipInfo(name, time.gmtime(max(release.mtime, ZIP_EPOCH))[:6])

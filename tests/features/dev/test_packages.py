@@ -7,6 +7,7 @@ import subprocess
 import sys
 import sysconfig
 import venv
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -46,6 +47,12 @@ def test_the_wheel_runs_the_pytest_example(packages, sandbox, tmp_path):
     assert "1 passed" in run(python, "-m", "pytest", "-q", cwd=project, env=variables)
     assert run(python, "-m", "warren", "--version") == run(environment / "bin/warren", "--version")
     assert ("python", (project / "conftest.py").read_text()) in listings.blocks("start/testing.md")
+
+
+def test_the_wheel_does_not_take_the_name_of_another_project_on_pypi(packages):
+    assert Path(packages[0]).name.startswith("warren_broker-1.2.3-")
+    with zipfile.ZipFile(packages[0]) as wheel:
+        assert b"\nName: warren-broker\n" in wheel.read("warren_broker-1.2.3.dist-info/METADATA")
 
 
 def test_the_binary_is_found_in_a_target_directory(packages, tmp_path):

@@ -14,6 +14,7 @@ def release():
     version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     dist = Path(os.environ.get("WARREN_DIST", ROOT / "dist"))
     files = sorted(dist.glob(f"warren[-_]{version}[-_]*"))
+    files += sorted(dist.glob(f"warren_broker-{version.replace('-', '')}-*"))
     if not files:
         pytest.skip(f"{dist} has no release {version}: run ./warren.sh package")
     return files

@@ -8,7 +8,7 @@ def binary_path() -> str:
     """Returns the absolute path of the binary."""
     # After `pip install --target`, the recorded path is wrong, and the binary is beside the package.
     beside = os.path.join(os.path.dirname(os.path.dirname(__file__)), "bin", "warren")
-    recorded = [str(file.locate()) for file in metadata.files("warren") or [] if file.name == "warren"]
+    recorded = [str(file.locate()) for file in metadata.files("warren-broker") or [] if file.name == "warren"]
     for path in [beside, *recorded]:
         if os.path.isfile(path):
             return os.path.abspath(path)
