@@ -2,8 +2,8 @@ name: Set up
 description: Installs Rust and micromamba, and restores the cache. warren.sh installs everything else.
 inputs:
   cache:
-    description: The name of the cache. Jobs with different build profiles need different names.
-    required: true
+    description: The name of the cache. Jobs with different build profiles need different names. Without a name, nothing is cached.
+    default: ""
 runs:
   using: composite
   steps:
@@ -15,6 +15,7 @@ runs:
         rustup default "$version"
     - uses: mamba-org/setup-micromamba@v2
     - uses: actions/cache@v4
+      if: inputs.cache != ''
       with:
         path: |
           ~/.cache/warren
