@@ -52,6 +52,23 @@ def fill_disk():
     resource.setrlimit(resource.RLIMIT_FSIZE, (1_000_000, 1_000_000))
 
 
+def test_every_form_of_the_command_prints_json(node, tmp_path):
+    def backup(*arguments):
+        return json.loads(succeed(node, "backup", *arguments, "--output", "json"))
+
+    single = backup(tmp_path / "single")
+    assert (single["path"], single["deleted"]) == (str(tmp_path / "single"), [])
+    assert single["bytes"] > sum(map(len, BODIES))
+    first, second = (backup(tmp_path / "kept", "--keep", "1") for _ in range(2))
+    assert (first["deleted"], second["deleted"]) == ([], [first["path"]])
+    verified = backup("--verify", second["path"])
+    assert abs(verified.pop("taken_at") / 1000 - os.path.getmtime(second["path"])) < 600
+    assert verified == {"cluster": single["cluster"], "queues": 1, "shards": 3}
+    piped = warren(node, "backup", "-", "--output", "json")
+    assert json.loads(piped.stderr)["path"] == "-"
+    succeed(node, "backup", "--verify", "-", input=piped.stdout)
+
+
 def test_a_piped_backup_is_restored_whole(binary, node, tmp_path):
     spare = clusters.Cluster(binary, tmp_path, size=1)
     (restored,) = spare.nodes

@@ -11,6 +11,7 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use serde_json::{Value, json};
 use warren_types::dates::format_time;
 
 use self::contents::Summary;
@@ -19,8 +20,8 @@ use self::download::{Download, Outcome};
 use self::rotation::Rotation;
 pub(super) use self::stream_io::{is_stream, open_stream};
 use super::api::Failure;
-use super::{Connection, print_stdout};
-use crate::escape::escaped;
+use super::{Connection, Output, print_json, print_stdout};
+use crate::escape::{self, escaped};
 
 /// The command line of `warren backup`.
 #[derive(Debug, Args)]
@@ -44,7 +45,7 @@ pub(crate) struct BackupArguments {
 pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
     let BackupArguments { directory: path, connection, .. } = arguments;
     if arguments.verify {
-        return verify(path);
+        return verify(path, connection.output);
     }
     match (path == Path::new(stream_io::STANDARD_STREAM), arguments.keep) {
         (true, Some(_)) => {
@@ -55,7 +56,10 @@ pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
             let outcome = if stdout.is_null() { Outcome::Discarded } else { Outcome::Stored };
             let (cluster, bytes) =
                 Download::run(&connection.api()?, outcome, |download| stream_io::write(download, &stdout))?;
-            eprintln!("Backed up cluster {} to stdout ({bytes} bytes).", escaped(&cluster));
+            match connection.output {
+                Output::Table => eprint!("{}", describe(&cluster, Path::new("stdout"), bytes)),
+                Output::Json => eprintln!("{}", escape::json(&to_json(&cluster, path, bytes, &[]))),
+            }
             Ok(())
         }
         (false, None) => {
@@ -65,8 +69,7 @@ pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
                 directory::write(download, path).inspect_err(|_| directory::clear(path))
             };
             let (cluster, bytes) = Download::run(&api, Outcome::Stored, write)?;
-            report(&cluster, path, bytes);
-            Ok(())
+            connection.print(to_json(&cluster, path, bytes, &[]), |_: Value| describe(&cluster, path, bytes))
         }
         (false, Some(keep)) => {
             let api = connection.api()?;
@@ -74,18 +77,30 @@ pub(crate) fn backup(arguments: &BackupArguments) -> Result<(), Failure> {
             let (cluster, (added, bytes)) = Download::run(&api, Outcome::Stored, |download| {
                 rotation.add(|path| directory::write(download, path))
             })?;
-            report(&cluster, &added.path, bytes);
-            rotation.prune(&added, keep, |deleted| print_stdout(&format!("Deleted {}.\n", deleted.display())))
+            if connection.output == Output::Table {
+                print_stdout(&describe(&cluster, &added.path, bytes));
+                return rotation
+                    .prune(&added, keep, |old| print_stdout(&format!("Deleted {}.\n", old.display())));
+            }
+            let mut deleted = Vec::new();
+            let pruned = rotation.prune(&added, keep, |old| deleted.push(old.display().to_string()));
+            // The new backup is complete even if an old one could not be deleted.
+            print_json(&to_json(&cluster, &added.path, bytes, &deleted))?;
+            pruned
         }
     }
 }
 
-fn report(cluster: &str, directory: &Path, bytes: u64) {
-    let cluster = escaped(cluster);
-    print_stdout(&format!("Backed up cluster {cluster} to {} ({bytes} bytes).\n", directory.display()));
+/// Describes a new backup as JSON. `deleted` lists the backups that `--keep` has deleted.
+fn to_json(cluster: &str, path: &Path, bytes: u64, deleted: &[String]) -> Value {
+    json!({ "cluster": cluster, "path": path.to_string_lossy(), "bytes": bytes, "deleted": deleted })
 }
 
-fn verify(path: &Path) -> Result<(), Failure> {
+fn describe(cluster: &str, directory: &Path, bytes: u64) -> String {
+    format!("Backed up cluster {} to {} ({bytes} bytes).\n", escaped(cluster), directory.display())
+}
+
+fn verify(path: &Path, output: Output) -> Result<(), Failure> {
     let Summary { cluster_name, taken_unix_s, queues, shards, .. } = if is_stream(path) {
         let (summary, mut reader) = open_stream(path)?;
         reader.try_for_each(|part| part.map(drop)).map_err(|error| Failure::Failed(error.to_string()))?;
@@ -93,10 +108,16 @@ fn verify(path: &Path) -> Result<(), Failure> {
     } else {
         verify_backup(path)?.summary
     };
+    let taken_at = taken_unix_s.saturating_mul(1000);
+    if output == Output::Json {
+        return print_json(
+            &json!({ "cluster": cluster_name, "taken_at": taken_at, "queues": queues, "shards": shards }),
+        );
+    }
     print_stdout(&format!(
         "The backup is intact: cluster {}, taken at {}, with {queues} queues in {shards} shards.\n",
         escaped(&cluster_name),
-        format_time(taken_unix_s.saturating_mul(1000)),
+        format_time(taken_at),
     ));
     Ok(())
 }

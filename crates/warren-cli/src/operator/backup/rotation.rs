@@ -89,7 +89,7 @@ impl<'a> Rotation<'a> {
         &self,
         added: &Added,
         keep: NonZeroU32,
-        on_deleted: impl Fn(&Path),
+        mut on_deleted: impl FnMut(&Path),
     ) -> Result<(), Failure> {
         let mut paths = entries(self.directory).map_err(io_error(self.directory))?;
         paths.sort();
