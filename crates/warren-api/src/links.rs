@@ -59,7 +59,7 @@ objects! {
         pub remaining: Value,
         /// The same as `remaining`.
         pub remaining_unacked: Value,
-        /// Messages published to the destination.
+        /// Messages published to the destination, except those in `unroutable`.
         pub forwarded: u64,
         /// Bytes published to the destination.
         pub octets: u64,
@@ -100,7 +100,7 @@ objects! {
         pub status: String,
         /// Why the link is not running.
         pub error?: String,
-        /// Messages published locally.
+        /// Messages published locally, except those in `unroutable`.
         pub forwarded: u64,
         /// Bytes published locally.
         pub octets: u64,

@@ -198,7 +198,7 @@ impl Status {
         self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Counts a message that was dropped because no queue received it.
+    /// Counts a published message that was dropped or parked because no queue received it.
     pub(crate) fn count_unroutable(&self) {
         self.unroutable.fetch_add(1, Ordering::Relaxed);
     }
@@ -279,9 +279,10 @@ impl Status {
                 }
             }
         }
-        put("forwarded", self.messages.load(Ordering::Relaxed).into());
+        let unroutable = self.unroutable.load(Ordering::Relaxed);
+        put("forwarded", self.messages.load(Ordering::Relaxed).saturating_sub(unroutable).into());
         put("octets", self.bytes.load(Ordering::Relaxed).into());
-        put("unroutable", self.unroutable.load(Ordering::Relaxed).into());
+        put("unroutable", unroutable.into());
         if is_running {
             report.extend(state.ends.clone());
         }

@@ -5,6 +5,7 @@ import subprocess
 import time
 
 import pytest
+from kit import metrics
 from kit.wait import eventually
 
 BODIES = [f"{number}".encode() for number in range(50)]
@@ -142,6 +143,12 @@ def test_an_exchange_drops_an_unroutable_message_and_the_shovel_counts_it(here, 
     arrive(here, name, 1)
     state = eventually(lambda: (one := here.states()[name])["unroutable"] and one, "the message is counted")
     assert (state["unroutable"], state["blocked_status"], state.get("reason")) == (1, "running", None)
+    assert state["forwarded"] == 1
+    published = [
+        metrics.total(node, "warren_link_messages_total", "/metrics/per-object", name=name)
+        for node in here.cluster.nodes
+    ]
+    assert [count for count in published if count] == [2]
 
 
 def test_a_full_queue_loses_nothing_and_is_not_stormed(here, there, shovel, name):

@@ -26,13 +26,18 @@ pub(super) fn links(page: &mut Page, admin: &Operator, view: &View) {
     }
     page.gauge("rabbitmq_shovel_static", "Always 0: there are no static shovels.", 0);
     // Links are few and are created by operators, so a series for each is affordable.
-    for (field, metric, help) in [
-        ("forwarded", "warren_link_messages_total", "Messages that a link on this node has published."),
-        ("octets", "warren_link_bytes_total", "Bytes that a link on this node has published."),
+    for (fields, metric, help) in [
+        // `forwarded` falls when a message is returned, and a counter must not.
         (
-            "unroutable",
+            &["forwarded", "unroutable"][..],
+            "warren_link_messages_total",
+            "Messages that a link on this node has published.",
+        ),
+        (&["octets"], "warren_link_bytes_total", "Bytes that a link on this node has published."),
+        (
+            &["unroutable"],
             "warren_link_unroutable_total",
-            "Messages that a link dropped because no queue received them.",
+            "Messages that a link has dropped or parked because no queue received them.",
         ),
     ] {
         let rows = reports.iter().filter_map(|report| {
@@ -44,7 +49,7 @@ pub(super) fn links(page: &mut Page, admin: &Operator, view: &View) {
             } else {
                 format!("component=\"{component}\",vhost=\"{vhost}\",name=\"{}\",id=\"{id}\"", text(name))
             };
-            Some((labels, report.get(field)?.as_u64()?))
+            Some((labels, fields.iter().map(|field| report.get(field)?.as_u64()).sum::<Option<u64>>()?))
         });
         page.rows(metric, help, rows);
     }
