@@ -32,6 +32,12 @@ def test_the_remedy_of_the_problem_returns_the_messages(clocked):
     assert queue.drain() == ["job-a", "job-b"]
 
 
+def test_a_queue_without_a_history_names_what_it_needs(vhost):
+    declare(vhost)
+    hint = "keeps no history: it must be durable and have a history-ttl\n"
+    assert hint in vhost.run("history", "list", "jobs").stderr
+
+
 def test_the_commands_leave_the_rest_of_a_history_alone(vhost):
     queue = vhost.declare(delivery_limit=0)
     queue.publish("done")

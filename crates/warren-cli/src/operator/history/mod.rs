@@ -103,7 +103,7 @@ impl Status {
         let summary: HistorySummary =
             api.get_as(&queue.extension_path("history/summary?interval=1&intervals=1"))?;
         let absence = (!summary.enabled && summary.messages == 0 && filter.parked().is_none()).then(|| {
-            format!("{} keeps no history: it must be durable and have a history-ttl, and any upgrade must be complete", queue.description())
+            format!("{} keeps no history: it must be durable and have a history-ttl", queue.description())
         });
         Ok(Self { now_ms: summary.since, newest_ms: summary.newest_at.unwrap_or(summary.since), absence })
     }
