@@ -136,13 +136,21 @@ def test_a_client_that_is_back_in_time_leaves_no_will(binary, tmp_path):
         client = mqtt.Client(("127.0.0.1", nodes[node].mqtt_port), client_id=client_id)
         return client.open(keep_alive=0, **LASTING | options)
 
+    def logged():
+        listed = http(nodes[0], "GET", "/queues/%2F")[1]
+        return sum(one.get("messages") or 0 for one in listed if one["name"].startswith("mqtt-wills-"))
+
     with cluster, connect("watcher", 2) as watcher:
         watcher.subscribe("wills", qos=1)
-        for client_id in "back", "gone":
+        for client_id, records in ("back", 2), ("gone", 4):
             connect(client_id, 0, will=("wills", client_id, 1, 0, {"will_delay": 300})).abort()
-            eventually(lambda: queues(nodes, f"mqtt-will-{client_id}"), "the will waits")
+            # A timer exists before it holds the will, and is set again if the clock jumps meanwhile. The
+            # will's second record in the log follows that move.
+            eventually(lambda: logged() == records, "the will has moved to its timer")
+        assert queues(nodes, "mqtt-will-") == ["mqtt-will-back", "mqtt-will-gone"]
         with connect("back", 1):
-            assert queues(nodes, "mqtt-will-back") == []
+            # The other nodes may apply the timer's deletion after the CONNACK.
+            assert queues(nodes[1:], "mqtt-will-back") == []
             clock.advance(301)
             assert watcher.message(timeout_s=60).payload == b"gone"
             watcher.expect_no_message("wills")
