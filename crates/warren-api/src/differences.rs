@@ -11,7 +11,8 @@ objects! {
         pub conflict_count: u64,
         /// The first 1,000 differences: conflicts, then deletions, changes and new objects.
         pub differences: Vec<Difference>,
-        /// Whether applying needs `force`, because it removes data, deletes a queue that has consumers or replaces a password.
+        /// Whether applying needs `force`, because it removes data or a safeguard, deletes a queue that has consumers or
+        /// replaces a password.
         pub needs_force: bool,
         /// The effect on queues, and all warnings.
         pub preview: Preview,

@@ -114,6 +114,56 @@ def test_a_plan_runs_only_while_the_objects_that_it_changes_are_the_same(place):
     assert place.names("queues") == {"new", "mine"}
 
 
+SAFEGUARDS = [
+    ("dead-letter-exchange", "amq.fanout", "dead letters no longer go to the exchange 'amq.fanout'"),
+    ("overflow", "reject-publish", "overflow is no longer reject-publish"),
+]
+
+
+def jobs_policy(definition):
+    return {"name": "safe", "pattern": "^jobs$", "definition": definition}
+
+
+@pytest.mark.parametrize(("key", "value", "loss"), SAFEGUARDS)
+@pytest.mark.parametrize("way", ["argument", "policy", "import", "prune"])
+def test_a_file_that_removes_a_safeguard_needs_force(place, way, key, value, loss):
+    new = {
+        "queues": [queue("jobs")],
+        "policies": [] if way == "prune" else [jobs_policy({"message-ttl": 9000})],
+    }
+    if way == "argument":
+        place("apply", new | {"queues": [queue("jobs", **{key: value})]})
+    else:
+        place("apply", new | {"policies": [jobs_policy({key: value})]})
+    command, flags = "import" if way == "import" else "apply", "--prune" if way == "prune" else ""
+    before = place.export()
+    assert "needs --force" in place("apply", new, f"{flags} --dry-run").err
+    refusal = place(command, new, flags, status=1).err
+    assert (loss in refusal, "--force" in refusal, place.export()) == (True, True, before), refusal
+    done = place(command, new, f"{flags} --force")
+    assert loss in done.out + done.err
+    place("diff", new, flags)
+
+
+def test_rabbitmqs_route_removes_a_safeguard_without_force(place):
+    place("apply", {"queues": [queue("jobs")], "policies": [jobs_policy({"overflow": "reject-publish"})]})
+    new = {"policies": [jobs_policy({"message-ttl": 9000})]}
+    assert http(place.node, "POST", f"/definitions/{place.vhost}?strict=true", new)[0] == 409
+    assert http(place.node, "POST", f"/definitions/{place.vhost}", new)[0] == 204
+
+
+def test_a_file_that_loses_no_safeguard_needs_no_force(place):
+    # A classic queue has no delivery limit, so this policy does not apply to the new queue.
+    unused = {"name": "unused", "pattern": "^other$", "definition": {"delivery-limit": 3}}
+    alternate = {"name": "alternate", "pattern": "^in$", "definition": {"alternate-exchange": "amq.fanout"}}
+    queues = [queue("jobs", overflow="reject-publish"), queue("other")]
+    place("import", {"queues": queues, "exchanges": [exchange("in")], "policies": [unused, alternate]})
+    # A policy replaces the argument, and the exchange goes together with its policy.
+    place.converge(
+        {"queues": [queue("jobs")], "policies": [jobs_policy({"overflow": "reject-publish"})]}, "--prune"
+    )
+
+
 def test_replacing_a_password_needs_force_except_on_rabbitmqs_route(place):
     name = place.vhost
 

@@ -188,6 +188,31 @@ def test_deleting_a_policy_needs_force_only_if_it_removes_messages(site, run):
     assert run(f"warren policies delete middle -p {site.vhost} --force").status == 0
 
 
+@pytest.mark.parametrize(
+    ("change", "loss"),
+    [
+        ("--unset x-dead-letter-exchange", "dead letters no longer go to the exchange 'dead'"),
+        ("--unset x-overflow", "a full queue drops its oldest messages"),
+        ("--set x-overflow=drop-head", "a full queue drops its oldest messages"),
+    ],
+)
+def test_an_alteration_that_names_a_safeguard_warns_and_needs_no_force(site, run, change, loss):
+    site.declare("jobs", {"x-dead-letter-exchange": "dead", "x-overflow": "reject-publish"})
+    done = run(f"warren queues alter jobs {change} -p {site.vhost}")
+    assert (done.status, loss in done.out, "altered: " in done.out) == (0, True, True), done
+
+
+def test_a_conversion_that_loses_the_safeguard_of_a_policy_needs_force(site, run):
+    site.declare("jobs")
+    method, path, body = site.policy("safe", {"dead-letter-exchange": "dead"})
+    assert http(site.node, method, path, body | {"apply-to": "classic_queues"})[0] == 201
+    line = f"warren queues alter jobs --type quorum -p {site.vhost}"
+    done = run(line)
+    assert (done.status, "no longer go to the exchange 'dead'" in done.err) == (1, True), done
+    assert site.settings("jobs")["dead-letter-exchange"] == "dead"
+    assert run(f"{line} --force").status == 0
+
+
 def test_a_group_limit_that_drops_messages_needs_force(site, run):
     site.declare("jobs", {"x-group-by": "header:tenant"})
     site.publish("jobs", 20)

@@ -120,6 +120,7 @@ def test_parked_messages_outlast_their_queue(vhost, tmp_path, end):
         (tmp_path / "none.json").write_text('{"queues": []}')
         done = vhost.run("definitions", "apply", tmp_path / "none.json", "--prune", "--force")
         assert done.returncode == 0, done
+        assert "the deletion removes 1 message\n" in done.stdout
     eventually(lambda: vhost.run("history", "list", empty.name).returncode != 0, "the empty queue is dropped")
     if end == "expiry":
         vhost.set_policy("jobs", None)
@@ -128,12 +129,53 @@ def test_parked_messages_outlast_their_queue(vhost, tmp_path, end):
     assert (queue.replay(), queue.drain()) == ((1, 0, 0), ["parked"])
 
 
-def test_a_requested_deletion_removes_parked_messages(vhost):
-    queue = declare(vhost, **UNROUTABLE)
-    queue.publish("parked")
-    queue.wait_for_entries(1)
-    queue.delete()
+def park(queue, *bodies):
+    queue.publish(*bodies)
+    eventually(lambda: queue.info().get("messages_parked") == len(bodies), "the queue counts them")
+
+
+def planned_loss(vhost, path):
+    plan = vhost.api("DELETE", f"/warren/preview{path}")
+    return plan["removes_data"], plan["messages_removed"], [one for one in plan["losses"] if "parked" in one]
+
+
+def test_a_requested_deletion_removes_parked_messages_and_reports_them(vhost):
+    park(declare(vhost, **UNROUTABLE), "a", "b")
+    loss = f"queue 'jobs' in vhost '{vhost.name}': the deletion erases 2 parked messages"
+    assert planned_loss(vhost, f"/queues/{vhost.name}/jobs") == (True, 2, [loss])
+    done = vhost.run("queues", "delete", "jobs")
+    assert (done.returncode, done.stderr) == (0, f"warning: {loss}\n")
     assert declare(vhost).entries() == []
+
+
+@pytest.mark.parametrize("end", ["if-empty", "prune", "history", "former history"])
+def test_a_deletion_that_keeps_parked_messages_reports_no_loss(vhost, tmp_path, end):
+    queue = declare(vhost, delivery_limit=0)
+    vhost.use(queue.leader())
+    if "history" in end:
+        vhost.set_policy("jobs", {"history-ttl": 600_000})
+        queue.publish("done")
+        assert queue.drain() == ["done"]
+        queue.wait_for_entries(1)
+    fail(queue, "a", "b")
+    eventually(lambda: queue.info().get("messages_parked") == 2, "the queue counts them")
+    if end == "former history":
+        vhost.set_policy("jobs", None)
+    if end == "prune":
+        (tmp_path / "none.json").write_text('{"queues": []}')
+        done = vhost.run("definitions", "apply", tmp_path / "none.json", "--prune")
+    else:
+        done = vhost.run("queues", "delete", "jobs", *(["--if-empty"] if end == "if-empty" else []))
+    assert (done.returncode, "warning" in done.stdout + done.stderr) == (0, False), done
+    wait_until_deleted(queue)
+    assert payloads(queue.entries(reason="delivery_limit")) == ["a", "b"]
+
+
+def test_the_plan_to_delete_a_vhost_counts_the_parked_messages_of_deleted_queues_too(vhost):
+    park(declare(vhost, **UNROUTABLE), "a", "b")
+    park(declare(vhost, "gone", **UNROUTABLE), "c")
+    vhost.api("DELETE", f"/queues/{vhost.name}/gone?if-empty=true")
+    assert planned_loss(vhost, f"/vhosts/{vhost.name}") == (True, 3, ["this erases 3 parked messages"])
 
 
 def test_max_bytes_evicts_the_oldest_dead_letters_but_no_protected_message(vhost):

@@ -10,6 +10,7 @@ use futures_util::{StreamExt as _, stream};
 use tokio::sync::Semaphore;
 use warren_catalogue::preview::{Backlogs, expired_entries_request};
 use warren_catalogue::{Catalogue, VhostMetadata, store_default_scope};
+use warren_proto::catalogue::Deletion;
 use warren_proto::operate::history::{HistoryReply, HistoryRequest, HistorySummary};
 use warren_proto::operate::{OperatorRequest, Reply};
 use warren_types::{AmqpError, QueueId, QueueSpec, UnixMillis};
@@ -17,7 +18,7 @@ use warren_types::{AmqpError, QueueId, QueueSpec, UnixMillis};
 use super::Operator;
 use super::admin::{AdminError, Command, CountsTimeout, Effects, Explanation, PolicyInfo, Preview};
 use crate::clock;
-use crate::context::Broker;
+use crate::context::{Broker, ParkedMessages};
 
 /// Each comparison takes a core and two copies of the catalogue's indexes.
 static COMPARISONS: Semaphore = Semaphore::const_new(2);
@@ -40,6 +41,25 @@ impl Operator {
             records.insert((record.vhost.clone(), record.operator, record.name.clone()), record);
         }
         Ok(Command::SetPolicies(records.into_values().collect()))
+    }
+
+    /// Builds the command of an unconditional [`Self::delete_queue`], for [`Self::preview`].
+    pub fn deletion_command(&self, queue: QueueId) -> BoxFuture<'_, Command> {
+        Box::pin(async move {
+            Command::DeleteQueue {
+                queue,
+                deletion: self.broker.deletion(queue, ParkedMessages::Remove).await,
+            }
+        })
+    }
+
+    /// Builds the command of [`Self::prune_queue`], for [`Self::preview`].
+    pub fn prune_command(&self, queue: &QueueSpec) -> Command {
+        let kept = || Deletion { user: String::new(), time: clock::now(), limits: None, keeps_parked: true };
+        Command::DeleteQueue {
+            queue: queue.id,
+            deletion: self.broker.catalogue().read().parks(queue).then(kept),
+        }
     }
 
     /// Tries commands on a copy of this node's catalogue, and asks the leaders for the counts of the queues that may
@@ -125,7 +145,7 @@ fn compare(broker: &Broker, commands: Vec<Command>) -> Result<Preview, AmqpError
 /// Adds what this node adds to a command before it proposes it, as far as that affects settings or data.
 fn complete(broker: &Broker, catalogue: &mut Catalogue, command: &mut Command) -> Result<(), AmqpError> {
     if let Command::DeleteQueue { queue, deletion } = command {
-        *deletion = catalogue.deletion(*queue, "", clock::now());
+        *deletion = catalogue.deletion(*queue, "", clock::now()).or_else(|| deletion.take());
     }
     let Command::DeclareQueue(declare) = command else { return Ok(()) };
     if let Some(default) = broker.config().default_queue_type

@@ -105,6 +105,13 @@ impl CatalogueReader {
         Some(Arc::clone(&self.broker.catalogue().read().deleted_queue(queue)?.spec))
     }
 
+    /// Lists the definitions of those deleted queues of a virtual host.
+    pub fn deleted_specs(&self, vhost: &str) -> Vec<Arc<QueueSpec>> {
+        let catalogue = self.broker.catalogue().read();
+        let specs = catalogue.deleted_queues().map(|deleted| &deleted.spec);
+        specs.filter(|spec| *spec.vhost == *vhost).cloned().collect()
+    }
+
     /// Describes a queue's placement and policies, together with `counts`.
     pub fn queue_info(&self, spec: Arc<QueueSpec>, counts: Option<Counts>) -> QueueInfo {
         let leader = self.broker.queue_leader(spec.host);

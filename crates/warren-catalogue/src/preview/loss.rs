@@ -118,6 +118,8 @@ fn removed(
     let length = |counts: &Counts| counts.ready.saturating_add(counts.detail.retrying);
     match risk {
         Risk::Deletion { .. } => counts.map(total),
+        // Without counts, `Deletion` already reports an unknown loss.
+        Risk::ParkedDeletion => Some(counts.map_or(0, |counts| counts.detail.parked.total().messages)),
         Risk::Expiry { .. } => counts.map(|counts| if counts.consumers == 0 { total(counts) } else { 0 }),
         Risk::Length { max_length, max_bytes, .. } => counts.map(|counts| {
             let excess = max_length.map_or(0, |max| length(counts).saturating_sub(max)).min(counts.ready);

@@ -16,6 +16,8 @@ pub enum Risk {
         /// Whether its history keeps them.
         is_restorable: bool,
     },
+    /// The queue is deleted with its parked messages.
+    ParkedDeletion,
     /// The queue drops its oldest messages down to these limits.
     Length {
         /// The new `max-length`.
@@ -61,7 +63,9 @@ impl Risk {
     pub(super) fn of(action: Action, old: Option<&QueueSettings>, new: Option<&QueueSettings>) -> Vec<Self> {
         let Some(old) = old else { return Vec::new() };
         let mut risks = match (action, new) {
-            (Action::Delete, _) => vec![Self::Deletion { is_restorable: new.is_some() }],
+            (Action::Delete, None) => vec![Self::Deletion { is_restorable: false }, Self::ParkedDeletion],
+            // The catalogue also keeps a deleted queue only for its parked messages.
+            (Action::Delete, Some(new)) => vec![Self::Deletion { is_restorable: new.history.is_some() }],
             (Action::Change, Some(new)) => {
                 let risks = [length(old, new), group_length(old, new), retention(old, new), expiry(old, new)];
                 risks.into_iter().flatten().collect()

@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
-use warren_api::{AlterQueueRequest, AlterQueueResult, OldDeclaration, Table};
+use warren_api::{AlterQueueRequest, AlterQueueResult, OldDeclaration, Preview, Table};
 use warren_types::dates::format_time;
 
 use super::api::{Failure, WriteMethod, decode};
@@ -31,7 +31,7 @@ pub(crate) struct AlterArguments {
     /// Show the effect on the queue and its messages, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Alter the queue even if that removes messages or history.
+    /// Alter the queue even if that removes messages or history, or a safeguard that a policy has set.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -58,11 +58,20 @@ pub(super) fn alter(arguments: &AlterArguments) -> Result<(), Failure> {
     }
     // The result includes the plan, so it is printed here only if it is refused.
     let preview = decode(preview?)?;
-    Consent::keeping_data_unless(*force).check(&preview)?;
+    consent(&preview, *force).check(&preview)?;
     // Release 0.4.0 has no tokens.
     let path = if *force { format!("{path}?force=true") } else { path };
     let response = api.request(method, &plan::with_token(&path, &preview), &body)?;
     target.connection.print(response, |result: AlterQueueResult| describe(&result))
+}
+
+/// The operator has named every setting that changes, unless a policy stops applying to the queue.
+fn consent(plan: &Preview, force: bool) -> Consent {
+    let mut policies = plan.groups.iter().flat_map(|group| &group.policies);
+    match policies.any(|policy| policy.before.is_some()) {
+        true => Consent::from_force(force),
+        false => Consent::keeping_data_unless(force),
+    }
 }
 
 fn describe(result: &AlterQueueResult) -> String {

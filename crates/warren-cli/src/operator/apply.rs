@@ -37,7 +37,8 @@ pub(crate) struct ApplyArguments {
     /// Show the changes, and make none.
     #[arg(long)]
     dry_run: bool,
-    /// Apply the file even if that replaces a password, removes messages or history, or prunes queues that have consumers.
+    /// Apply the file even if that replaces a password, removes messages, history or a safeguard such as a dead letter
+    /// exchange, or prunes queues that have consumers.
     #[arg(long)]
     force: bool,
     #[command(flatten)]

@@ -37,7 +37,8 @@ pub(crate) enum Definitions {
         /// Show what the import would create, overwrite and lose, and change nothing.
         #[arg(long)]
         dry_run: bool,
-        /// Import the file even if that replaces a password, or removes messages or history.
+        /// Import the file even if that replaces a password, or removes messages, history or a safeguard such as a dead
+        /// letter exchange.
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -184,9 +184,9 @@ impl ApiRequest<'_> {
         Ok(self.plan_token()?.map(|token| token.positions))
     }
 
-    /// Refuses a loss that the client has accepted neither with `force` nor with the token of a plan that shows it.
+    /// Refuses a plan with a loss, unless the client has accepted it with `force` or with the plan's token.
     pub(crate) fn require_force<T>(&self, plan: &Plan<T>) -> Result<(), ApiError> {
-        if plan.preview.removes_data && !self.flag("force") && self.plan_token()?.is_none() {
+        if !self.flag("force") && self.plan_token()?.is_none() {
             return Err(super::preview::force_required(&plan.preview));
         }
         Ok(())

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use warren_api::{Policy, SettingChange, policy_kind};
-use warren_broker::admin::{Command, PolicyInfo, Resource};
+use warren_broker::admin::{Command, PolicyInfo, Resource, Subject};
 use warren_broker::interfaces::links::validate_policy;
 
+use super::plan::Plan;
 use super::{ApiRequest, check_name, created};
 use crate::error::ApiError;
 use crate::field_table;
@@ -84,6 +85,10 @@ impl ApiRequest<'_> {
             Ok(Reply::NoContent)
         };
         self.planned_if_asked(plan, self.with_report(change, vec![command.clone()], delete)).await
+    }
+
+    async fn plan_policy_change(&self, vhost: &str, command: Command) -> Result<Plan, ApiError> {
+        self.plan_commands([Subject::Policies(vhost.to_owned())], vec![command]).await
     }
 
     fn requested_policy(

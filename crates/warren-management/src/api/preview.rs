@@ -6,7 +6,7 @@ mod warnings;
 use std::time::Duration;
 
 use warren_api::{Preview, list_names};
-use warren_broker::admin::{Command, CountsTimeout, Effects, Subject};
+use warren_broker::admin::{Command, CountsTimeout};
 
 use super::ApiRequest;
 use super::plan::Plan;
@@ -28,27 +28,16 @@ impl ApiRequest<'_> {
     }
 
     /// Starts a plan's preview with the effect of `commands` on queues. The caller must have authorized them.
+    ///
+    /// A lost safeguard, such as a dead letter exchange, counts as a loss, although no data is removed yet.
     pub(crate) async fn add_effects(&self, plan: &mut Plan, commands: Vec<Command>) -> Result<(), ApiError> {
-        self.add_effects_with(plan, commands, |_| Vec::new()).await
-    }
-
-    /// Plans a change of policies. A policy replaces all keys of the one that it displaces, so a safeguard that a queue
-    /// loses in this way counts as a loss, although no data is removed yet.
-    pub(crate) async fn plan_policy_change(&self, vhost: &str, command: Command) -> Result<Plan, ApiError> {
-        let mut plan = self.plan([Subject::Policies(vhost.to_owned())]).await?;
-        self.add_effects_with(&mut plan, vec![command], warnings::lost_safeguards).await?;
-        Ok(plan)
-    }
-
-    async fn add_effects_with(
-        &self,
-        plan: &mut Plan,
-        commands: Vec<Command>,
-        lost_safeguards: fn(&Effects) -> Vec<String>,
-    ) -> Result<(), ApiError> {
         let effects = self.admin.preview(commands, CountsTimeout::Long).await?;
         let describe = move || {
-            (summary::summarize(&effects), summary::queues_at_risk(&effects), lost_safeguards(&effects))
+            (
+                summary::summarize(&effects),
+                summary::queues_at_risk(&effects),
+                warnings::lost_safeguards(&effects),
+            )
         };
         let (preview, at_risk, safeguards) = offload(describe).await?;
         plan.preview = preview;

@@ -15,7 +15,7 @@ mod secrets;
 mod summary;
 mod weights;
 
-use warren_api::{DefinitionsDiff, Difference};
+use warren_api::{DefinitionsDiff, Difference, Preview};
 use warren_broker::admin::AlterQueue;
 
 use self::options::{Mode, Options};
@@ -145,12 +145,14 @@ impl ApiRequest<'_> {
         vhost: Option<&str>,
         mode: Mode,
     ) -> Result<Reply, ApiError> {
-        self.require_force(&plan)?;
+        if needs_force(&plan.preview) {
+            self.require_force(&plan)?;
+        }
         let diff = take_diff(&mut plan);
         let (body, changes) = plan.work;
         if diff.difference_count > 0 {
             // A token accepts the losses that its plan shows.
-            let is_forced = self.flag("force") || diff.needs_force;
+            let is_forced = self.flag("force") || diff.preview.removes_data;
             let request = self.with_body(&body);
             let result = request.carry_out(changes, vhost, is_forced).await;
             self.details.append(request.details);
@@ -215,9 +217,14 @@ fn take_diff(plan: &mut Plan<Work>) -> DefinitionsDiff {
         difference_count,
         conflict_count,
         differences,
-        needs_force: preview.removes_data,
+        needs_force: needs_force(&preview),
         preview,
     }
+}
+
+/// A file removes a safeguard by omitting it, which is no request for that loss.
+fn needs_force(preview: &Preview) -> bool {
+    preview.removes_data || !preview.losses.is_empty()
 }
 
 fn partly_applied(error: ApiError) -> ApiError {

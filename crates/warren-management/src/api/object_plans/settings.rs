@@ -138,25 +138,30 @@ impl ApiRequest<'_> {
 
     async fn add_vhost_queues(&self, plan: &mut Plan, vhost: &str) -> Result<(), ApiError> {
         let (reader, name) = (self.admin.reader(), vhost.to_owned());
-        let queues = offload(move || reader.queue_specs(Some(&name))).await?;
+        let (queues, deleted) =
+            offload(move || (reader.queue_specs(Some(&name)), reader.deleted_specs(&name))).await?;
         // Clients declare and drop their temporary queues all the time, which is traffic.
         let lasting = queues.iter().filter(|queue| queue.exclusive.is_none() && !queue.auto_delete);
         plan.depend_on(&lasting.map(|queue| queue.id.0).collect::<Vec<_>>());
-        let ids: BTreeSet<QueueId> = queues.iter().map(|queue| queue.id).collect();
-        let hosts = Vec::from_iter(queues.iter().map(|queue| queue.host).collect::<BTreeSet<QueueHost>>());
-        let hosted = Vec::from_iter(queues.iter().map(|queue| (queue.host, queue.id)));
+        // A deleted queue may still have parked messages.
+        let hosted = Vec::from_iter(queues.iter().chain(&deleted).map(|queue| (queue.host, queue.id)));
+        let (hosts, ids): (BTreeSet<QueueHost>, BTreeSet<QueueId>) = hosted.iter().copied().unzip();
         let counts = self.admin.counts_of(&hosted, CountsTimeout::Long).await;
         let own = counts.iter().flat_map(|(_, counts)| counts).filter(|counts| ids.contains(&counts.queue));
-        let known: u64 = own.map(|counts| counts.ready + counts.unacked + counts.delayed).sum();
+        let known: u64 = own.clone().map(|counts| counts.ready + counts.unacked + counts.delayed).sum();
+        let parked: u64 = own.map(|counts| counts.detail.parked.total().messages).sum();
         let messages = match counts.len() == hosts.len() {
             true => plural(known, "message"),
             false => "an unknown number of messages".to_owned(),
         };
-        plan.preview.messages_removed = known;
+        plan.preview.messages_removed = known + parked;
         plan.lose(format!(
             "this permanently deletes {} with {messages}, and all exchanges, bindings and policies",
             plural(queues.len(), "queue")
         ));
+        if parked > 0 {
+            plan.lose(format!("this erases {}", plural(parked, "parked message")));
+        }
         Ok(())
     }
 

@@ -14,10 +14,12 @@ impl ApiRequest<'_> {
             self.check_queue_deletable(vhost, name)?;
             let mut plan = self.plan([Subject::queue(vhost, name)]).await?;
             let id = self.admin.spec(vhost, name).ok_or(ApiError::ObjectNotFound)?.id;
-            // With `if-empty`, no message can be lost.
             let effects = async {
-                let deletion = vec![Command::DeleteQueue { queue: id, deletion: None }];
-                if if_empty { Ok(()) } else { self.add_effects(&mut plan, deletion).await }
+                // With `if-empty`, no message can be lost, and the parked ones stay.
+                if if_empty {
+                    return Ok(());
+                }
+                self.add_effects(&mut plan, vec![self.admin.deletion_command(id).await]).await
             };
             let (queue, effects) = tokio::join!(self.admin.queue(vhost, name), effects);
             effects?;

@@ -1,13 +1,13 @@
 //! Words the warnings about a change. The log, the commands and the management UI all show these sentences.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::Value;
 use warren_api::{list_names, policy_kind};
 use warren_broker::admin::{
-    ChangedQueues, Effects, FederationEnd, Loss, PolicyChange, Risk, SettingChange, SettingValue, SkipCause,
-    UnappliedPolicy,
+    Action, ChangedQueues, Effects, FederationEnd, Loss, PolicyChange, Risk, SettingChange, SettingValue,
+    SkipCause, UnappliedPolicy,
 };
 use warren_types::QueueSpec;
 
@@ -24,7 +24,7 @@ enum Kind {
     LostFederation,
     LostPolicy,
     StoppedHistory,
-    /// The policy applies to no queue, because their type lacks one of its keys.
+    /// The policy applies to no queue, because their type lacks one of its keys. Some of them exist already.
     UnsupportedPolicy,
     UnappliedPolicy,
 }
@@ -52,7 +52,7 @@ pub(super) fn warnings(effects: &Effects) -> Vec<String> {
     sentences
 }
 
-/// Lists the protections against a later loss of messages that a change of policies removes, or fails to add.
+/// Lists the protections against a later loss of messages that a change removes, or fails to add.
 pub(super) fn lost_safeguards(effects: &Effects) -> Vec<String> {
     let mut all = Warnings::of(effects);
     all.0.retain(|(kind, ..), _| !matches!(kind, Kind::LostPolicy | Kind::UnappliedPolicy));
@@ -90,6 +90,8 @@ impl<'a> Warnings<'a> {
                 all.add(Kind::StoppedHistory, vhost, text.to_owned(), queues);
             }
         }
+        let created = effects.preview.changes.iter().filter(|group| group.change.action == Action::Create);
+        let created: BTreeSet<_> = created.flat_map(|group| &group.queues).map(|queue| queue.id).collect();
         for UnappliedPolicy { vhost, policy, queues } in &effects.preview.unapplied {
             let text = format!(
                 "{} '{}' does not apply, because {}",
@@ -97,7 +99,9 @@ impl<'a> Warnings<'a> {
                 policy.name,
                 policy.reason
             );
-            let is_unsupported = policy.cause == SkipCause::QueueType;
+            // An export with such a policy must import into an empty cluster without `force`.
+            let is_unsupported = policy.cause == SkipCause::QueueType
+                && queues.iter().any(|queue| !created.contains(&queue.id));
             all.add(
                 if is_unsupported { Kind::UnsupportedPolicy } else { Kind::UnappliedPolicy },
                 vhost,
@@ -165,16 +169,18 @@ fn lost_policy(policy: &PolicyChange, settings: &[SettingChange]) -> Option<Stri
 
 fn describe_loss(loss: &Loss) -> String {
     const MESSAGES: [&str; 2] = ["message", "messages"];
+    const PARKED: [&str; 2] = ["parked message", "parked messages"];
     let drop = |dead_letters| if dead_letters { "dead-letter" } else { "drop" };
     let (cause, verb, is_estimate, [one, many]) = match loss.risk {
         Risk::Deletion { .. } => ("the deletion", "remove", false, MESSAGES),
+        Risk::ParkedDeletion => ("the deletion", "erase", false, PARKED),
         Risk::Length { max_bytes, dead_letters, .. } => {
             ("the length limit", drop(dead_letters), max_bytes.is_some(), MESSAGES)
         }
         Risk::GroupLength { dead_letters, .. } => ("group-max-length", drop(dead_letters), false, MESSAGES),
         Risk::Retention { .. } => ("the retention limit", "discard", true, MESSAGES),
         Risk::Expiry { .. } => ("queue expiry", "delete", false, MESSAGES),
-        Risk::Parked(_) => ("the parking limit", "erase", true, ["parked message", "parked messages"]),
+        Risk::Parked(_) => ("the parking limit", "erase", true, PARKED),
         Risk::History { .. } => ("the history limit", "erase", false, ["history entry", "history entries"]),
     };
     let text = match loss.count {

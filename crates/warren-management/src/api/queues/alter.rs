@@ -23,7 +23,9 @@ impl ApiRequest<'_> {
     }
 
     async fn run_alteration(&self, name: &str, plan: Plan<AlterQueue>) -> Result<Reply, ApiError> {
-        self.require_force(&plan)?;
+        if plan.preview.removes_data {
+            self.require_force(&plan)?;
+        }
         let (command, preview) = (plan.work, plan.preview);
         let (reader, retired) = (self.admin.reader(), self.retired_by(&command));
         let result = self.admin.alter_queue(command.clone()).await.map_err(ApiError::from);

@@ -63,13 +63,20 @@ impl Removals {
         };
         self.policies_in_order(operator).into_iter().map(clear).collect()
     }
-
-    pub(super) fn queue_commands(&self) -> Vec<Command> {
-        self.queues.iter().map(|queue| Command::DeleteQueue { queue: queue.id, deletion: None }).collect()
-    }
 }
 
 impl ApiRequest<'_> {
+    /// Returns the commands that delete the queues and exchanges, for a preview.
+    pub(super) fn deletion_commands(&self, removals: &Removals) -> Vec<Command> {
+        let queues = removals.queues.iter().map(|queue| self.admin.prune_command(queue));
+        let exchanges = removals.exchanges.iter().map(|exchange| Command::DeleteExchange {
+            vhost: exchange.vhost.clone(),
+            name: exchange.name.clone(),
+            if_unused: false,
+        });
+        queues.chain(exchanges).collect()
+    }
+
     /// Returns a warning if a queue to delete has consumers. The preview reports a leader that does not respond.
     pub(super) async fn warn_of_consumers(&self, removals: &Removals) -> Option<String> {
         let vhost = &*removals.queues.first()?.vhost;
