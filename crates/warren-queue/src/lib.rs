@@ -42,7 +42,8 @@ pub use history::{
 pub use input::{Input, QueueDirectory, SessionKey};
 pub use lane::{serving_order, stream_offset};
 pub use locality::{
-    HEAVY_LOAD, LeaderMove, LocalityPolicy, MoveReason, PlacementHistory, TrafficSample, traffic_cost,
+    HEAVY_LOAD, LeaderMove, LocalityPolicy, MODERATE_LOAD, MoveReason, PlacementHistory, TrafficSample,
+    traffic_cost,
 };
 pub use number::{QueueLane, number as message_number};
 pub use output::{DeadLetter, DeadLetterFailure, DeathReason, Output};

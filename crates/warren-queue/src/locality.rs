@@ -3,15 +3,22 @@
 //! The shard's leader runs the policy on samples of its sessions' traffic. This module does not know how traffic is
 //! counted or leadership is transferred, nor why a node is unavailable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use warren_types::NodeId;
 
-/// The load from which a shard may move. It is above 1,000 small messages per second, published and delivered.
+/// The load from which a shard moves within seconds. It is above 1,000 small messages per second, published and delivered.
 pub const HEAVY_LOAD: u64 = 2500;
-/// The load below which a shard counts as idle. The gap to [`HEAVY_LOAD`] keeps a fluctuating load from moving it.
+/// The average load from which a shard follows its clients. It is 200 messages per second, published and delivered.
+pub const MODERATE_LOAD: u64 = 400;
+/// The load below which a shard counts as idle. The gap to [`MODERATE_LOAD`] keeps a fluctuating load from moving it.
 const IDLE_LOAD: u64 = 250;
+/// The period over which a moderate load is averaged, because it often arrives in batches with pauses between them.
+const AVERAGE_PERIOD: Duration = Duration::from_secs(5);
+/// How long a moderate load must last before a shard that has not moved recently follows it. A move saves less than
+/// under a heavy load, but pauses the shard just as long.
+const MODERATE_WAIT: Duration = Duration::from_secs(20);
 /// The number of bytes that count as much as one message.
 const BYTES_PER_MESSAGE: u64 = 8 << 10;
 /// By how many percentage points a node's share of the traffic must exceed the leader's.
@@ -59,7 +66,7 @@ impl MoveReason {
         }
     }
 
-    /// How long the reason must last before a shard that has not moved recently moves.
+    /// How long the reason must be evident in every sample before a shard that has not moved recently moves.
     fn wait(self) -> Duration {
         Duration::from_secs(match self {
             Self::Locality => 2,
@@ -132,6 +139,31 @@ struct Trend {
     to: NodeId,
     reason: MoveReason,
     lasted: Duration,
+    /// The last part of `lasted` in which each sample showed the reason, and not only the average.
+    evident: Duration,
+}
+
+/// The traffic of the latest samples that cover [`AVERAGE_PERIOD`], oldest first.
+#[derive(Debug, Default)]
+struct RecentTraffic(VecDeque<(Duration, BTreeMap<NodeId, u64>)>);
+
+impl RecentTraffic {
+    /// Adds a sample, and returns it with the traffic of the whole period.
+    fn add(&mut self, sample: &TrafficSample) -> TrafficSample {
+        self.0.push_back((sample.elapsed, sample.traffic.clone()));
+        while self.0.iter().skip(1).map(|(elapsed, _)| *elapsed).sum::<Duration>() >= AVERAGE_PERIOD {
+            self.0.pop_front();
+        }
+        let mut sum = TrafficSample { elapsed: Duration::ZERO, traffic: BTreeMap::new(), ..sample.clone() };
+        for (elapsed, traffic) in &self.0 {
+            sum.elapsed += *elapsed;
+            for (node, cost) in traffic {
+                let total = sum.traffic.entry(*node).or_default();
+                *total = total.saturating_add(*cost);
+            }
+        }
+        sum
+    }
 }
 
 /// The placement policy of one shard, on its leader.
@@ -140,6 +172,11 @@ pub struct LocalityPolicy {
     leader: NodeId,
     history: PlacementHistory,
     trend: Option<Trend>,
+    recent: RecentTraffic,
+    /// The average load of `recent`.
+    average_load: u64,
+    /// Whether this leader has had a sample with a heavy load.
+    was_heavy: bool,
     /// How long there has been no reason to move.
     calm: Duration,
     /// The last move that failed, and the number of attempts.
@@ -150,7 +187,16 @@ impl LocalityPolicy {
     /// Creates the policy of a new leader. `history` is the default unless the previous leader planned the move.
     #[must_use]
     pub fn new(leader: NodeId, history: PlacementHistory) -> Self {
-        Self { leader, history, trend: None, calm: Duration::ZERO, failed: None }
+        Self {
+            leader,
+            history,
+            trend: None,
+            recent: RecentTraffic::default(),
+            average_load: 0,
+            was_heavy: false,
+            calm: Duration::ZERO,
+            failed: None,
+        }
     }
 
     /// The shard's current history.
@@ -159,15 +205,27 @@ impl LocalityPolicy {
         self.history
     }
 
+    /// Returns whether the next sample, which has this load, could lead to a move. If not, it needs no candidates.
+    #[must_use]
+    pub fn may_move(&self, load: u64) -> bool {
+        load.max(self.average_load) >= MODERATE_LOAD || self.history.is_held
+    }
+
     /// Takes the next sample, and returns the move to attempt now, if any.
     pub fn on_sample(&mut self, sample: &TrafficSample) -> Option<LeaderMove> {
         let elapsed = sample.elapsed.min(SAMPLE_MAX);
+        let average = self.recent.add(sample);
+        self.average_load = average.load();
+        self.was_heavy |= sample.load() >= HEAVY_LOAD;
         if sample.load() >= HEAVY_LOAD && sample.share(self.leader) >= 50 + PULL_PERCENT / 2 {
             // The traffic would bring the shard straight back from its preferred leader.
             self.history.is_held = true;
         }
         self.history.is_held &= sample.preferred != self.leader;
-        let Some((to, reason)) = self.target(sample) else {
+        let is_moderate = sample.load() < HEAVY_LOAD && self.average_load >= MODERATE_LOAD;
+        let on_average = is_moderate.then(|| self.pulling_node(&average)).flatten();
+        let target = on_average.map(|to| (to, MoveReason::Locality)).or_else(|| self.target(sample));
+        let Some((to, reason)) = target else {
             self.trend = None;
             self.forget(elapsed);
             return None;
@@ -175,21 +233,28 @@ impl LocalityPolicy {
         self.calm = Duration::ZERO;
         let before = self.trend.filter(|trend| (trend.to, trend.reason) == (to, reason));
         let lasted = before.map_or(Duration::ZERO, |trend| trend.lasted) + elapsed;
-        self.trend = Some(Trend { to, reason, lasted });
+        let evident = match on_average {
+            Some(_) => Duration::ZERO,
+            None => before.map_or(Duration::ZERO, |trend| trend.evident) + elapsed,
+        };
+        self.trend = Some(Trend { to, reason, lasted, evident });
         let recent_moves = match reason {
             MoveReason::Locality | MoveReason::Load => self.history.recent_moves.min(RECENT_MOVES_MAX),
             MoveReason::Idle => 0,
         };
-        if lasted < reason.wait() * (1 << recent_moves.max(self.failures(to, reason)))
-            || sample.load_of(to).is_none()
-        {
+        let backoff: u32 = 1 << recent_moves.max(self.failures(to, reason));
+        let is_due = evident >= reason.wait() * backoff
+            || (reason == MoveReason::Locality && lasted >= MODERATE_WAIT * backoff);
+        if !is_due || sample.load_of(to).is_none() {
             return None;
         }
         let history = match reason {
             MoveReason::Locality | MoveReason::Load => {
                 PlacementHistory { recent_moves: (recent_moves + 1).min(RECENT_MOVES_MAX), is_held: true }
             }
-            MoveReason::Idle => PlacementHistory::default(),
+            MoveReason::Idle if self.was_heavy => PlacementHistory::default(),
+            // Otherwise a periodic job with a moderate load would move the shard twice in every period.
+            MoveReason::Idle => PlacementHistory { is_held: false, ..self.history },
         };
         Some(LeaderMove { to, reason, history })
     }
@@ -217,13 +282,10 @@ impl LocalityPolicy {
             return (self.history.is_held && load < IDLE_LOAD)
                 .then_some((sample.preferred, MoveReason::Idle));
         }
-        // Of two similar nodes the current target wins, or else neither would ever last long enough.
-        let is_current = |node: NodeId| self.trend.is_some_and(|trend| trend.to == node);
-        let (own, replicas) = (sample.share(self.leader), || sample.replicas.keys().copied());
-        let pulling = replicas().filter(|node| sample.share(*node) >= own + PULL_PERCENT);
-        if let Some(to) = pulling.max_by_key(|node| (is_current(*node), sample.share(*node))) {
+        if let Some(to) = self.pulling_node(sample) {
             return Some((to, MoveReason::Locality));
         }
+        let (own, replicas) = (sample.share(self.leader), || sample.replicas.keys().copied());
         let largest = replicas().map(|node| sample.share(node)).fold(own, u64::max);
         // After the move, the target still has clearly less load than this node has now.
         let has_capacity =
@@ -231,8 +293,21 @@ impl LocalityPolicy {
         replicas()
             .filter(|node| sample.share(*node) + SPLIT_PERCENT >= largest)
             .filter(|node| sample.load_of(*node).is_some_and(has_capacity))
-            .min_by_key(|node| (!is_current(*node), sample.load_of(*node)))
+            .min_by_key(|node| (!self.is_target(*node), sample.load_of(*node)))
             .map(|to| (to, MoveReason::Load))
+    }
+
+    /// Returns the replica at which much more of the traffic enters than at the leader.
+    fn pulling_node(&self, sample: &TrafficSample) -> Option<NodeId> {
+        let own = sample.share(self.leader);
+        let pulling =
+            sample.replicas.keys().copied().filter(|node| sample.share(*node) >= own + PULL_PERCENT);
+        pulling.max_by_key(|node| (self.is_target(*node), sample.share(*node)))
+    }
+
+    /// Of two similar nodes the current target wins, or else neither would ever last long enough.
+    fn is_target(&self, node: NodeId) -> bool {
+        self.trend.is_some_and(|trend| trend.to == node)
     }
 
     fn forget(&mut self, elapsed: Duration) {

@@ -31,8 +31,9 @@ class Deployment(contextlib.ExitStack):
     def __init__(self, binary: Path, directory: Path, is_isolated: bool) -> None:
         super().__init__()
         self.directory = directory
-        self.primary: Cluster = standby.cluster(binary, directory / "primary")
-        self.standby: Cluster = standby.cluster(binary, directory / "standby")
+        # The faults wait for the preferred leaders, which the workloads would draw away.
+        self.primary: Cluster = standby.cluster(binary, directory / "primary").without_locality()
+        self.standby: Cluster = standby.cluster(binary, directory / "standby").without_locality()
         self.nodes: dict[str, Node] = {
             f"{cluster.directory.name}/{node.name}": node
             for cluster in (self.primary, self.standby)

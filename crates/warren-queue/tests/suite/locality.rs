@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use warren_queue::{HEAVY_LOAD, LocalityPolicy, MoveReason, PlacementHistory, TrafficSample};
+use warren_queue::{HEAVY_LOAD, LocalityPolicy, MODERATE_LOAD, MoveReason, PlacementHistory, TrafficSample};
 use warren_types::NodeId;
 
 /// The load that enters at each node.
@@ -13,6 +13,8 @@ type Traffic = [u64; 3];
 
 const SAMPLES_PER_S: u64 = 2;
 const HEAVY: u64 = 50_000;
+/// The sizing guide's example: 500 messages per second, published and delivered.
+const ORDINARY: u64 = 1000;
 
 struct Cluster {
     /// Each shard's leader and its policy. Node 0 is the preferred leader of all.
@@ -45,7 +47,9 @@ impl Cluster {
             let led = self.shards.iter().zip(traffic).filter(|((leader, _), _)| *leader == node);
             led.flat_map(|(_, traffic)| traffic).sum::<u64>()
         };
-        let others = (0..).zip(self.available).filter(|(node, _)| *node != leader);
+        // Like a host, the model looks for candidates only if the policy needs them.
+        let may_move = self.shards[shard].1.may_move(traffic[shard].iter().sum());
+        let others = (0..).zip(self.available).filter(|(node, _)| may_move && *node != leader);
         TrafficSample {
             elapsed: Duration::from_millis(1000 / SAMPLES_PER_S),
             traffic: (0..).map(NodeId).zip(traffic[shard].map(|load| load / SAMPLES_PER_S)).collect(),
@@ -80,6 +84,52 @@ fn a_shard_follows_heavy_traffic_after_two_seconds_and_returns_when_it_is_idle()
     assert_eq!(cluster.leaders(), [2]);
     cluster.run(600, &[[0; 3]]);
     assert_eq!(cluster.moves, [(2, MoveReason::Locality), (0, MoveReason::Idle)]);
+}
+
+#[test]
+fn a_shard_follows_ordinary_traffic_after_twenty_seconds_and_stays() {
+    // With and without the consumers.
+    for load in [ORDINARY, ORDINARY / 2] {
+        let mut cluster = Cluster::new(1);
+        cluster.run(19, &[entering_at(2, load)]);
+        assert_eq!(cluster.moves, []);
+        cluster.run(1, &[entering_at(2, load)]);
+        assert_eq!(cluster.leaders(), [2]);
+        cluster.run(600, &[entering_at(2, 300)]);
+        assert_eq!(cluster.moves, [(2, MoveReason::Locality)]);
+        cluster.run(30, &[[0; 3]]);
+        assert_eq!(cluster.leaders(), [0]);
+    }
+}
+
+#[test]
+fn a_shard_follows_ordinary_traffic_that_arrives_in_batches() {
+    let mut cluster = Cluster::new(1);
+    for round in 0..100 {
+        cluster.run(1, &[entering_at(1, 3 * ORDINARY)]);
+        cluster.run(2, &[[0; 3]]);
+        assert_eq!(cluster.leaders(), [u64::from(round >= 6)], "round {round}");
+    }
+}
+
+#[test]
+fn a_short_burst_moves_no_shard() {
+    let mut cluster = Cluster::new(1);
+    for _ in 0..20 {
+        cluster.run(1, &[entering_at(1, HEAVY)]);
+        cluster.run(10, &[[0; 3]]);
+    }
+    assert_eq!(cluster.moves, []);
+}
+
+#[test]
+fn a_periodic_job_with_ordinary_traffic_stops_moving_a_shard() {
+    let mut cluster = Cluster::new(1);
+    for _ in 0..50 {
+        cluster.run(60, &[entering_at(1, ORDINARY)]);
+        cluster.run(240, &[[0; 3]]);
+    }
+    assert_eq!(cluster.moves, [(1, MoveReason::Locality), (0, MoveReason::Idle)].repeat(2));
 }
 
 #[test]
@@ -119,12 +169,30 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn light_traffic_never_moves_a_shard(phases in vec((1..60_u64, 0..3_usize, 0..HEAVY_LOAD), 1..20)) {
+    fn light_traffic_never_moves_a_shard(phases in vec((1..60_u64, 0..3_usize, 0..MODERATE_LOAD), 1..20)) {
         let mut cluster = Cluster::new(1);
         for (seconds, node, load) in phases {
             cluster.run(seconds, &[entering_at(node, load)]);
         }
         prop_assert_eq!(cluster.moves, []);
+    }
+
+    #[test]
+    fn evenly_spread_ordinary_traffic_never_moves_a_shard(phases in vec((1..30_u64, prop::array::uniform3(250..450_u64)), 1..20)) {
+        let mut cluster = Cluster::new(4);
+        for (seconds, traffic) in phases {
+            cluster.run(seconds, &[traffic; 4]);
+        }
+        prop_assert_eq!(cluster.moves, []);
+    }
+
+    #[test]
+    fn alternating_ordinary_traffic_stops_moving_a_shard(seconds in 1..300_u64, first in 0..3_usize, step in 1..3_usize) {
+        let mut cluster = Cluster::new(1);
+        for round in 0..10 + 2000 / seconds as usize {
+            cluster.run(seconds, &[entering_at((first + round % 2 * step) % 3, ORDINARY)]);
+        }
+        prop_assert!(cluster.moves.len() <= (seconds / 8).max(2).ilog2() as usize, "{:?}", cluster.moves);
     }
 
     #[test]

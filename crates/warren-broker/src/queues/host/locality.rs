@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 use warren_proto::session::{Counts, HomeFrame, LeaderFrame};
 use warren_queue::{
-    HEAVY_LOAD, HostLeader, LeaderMove, LocalityPolicy, MoveReason, PlacementHistory, SessionKey,
-    TrafficSample, traffic_cost,
+    HostLeader, LeaderMove, LocalityPolicy, MoveReason, PlacementHistory, SessionKey, TrafficSample,
+    traffic_cost,
 };
 use warren_raft::{PlacementState, ShardPlacement};
 use warren_rpc::Peers;
@@ -95,7 +95,7 @@ impl Locality {
         }
         let load = sample.load();
         // Only busy or held shards can move, so an idle node sends no requests to its peers.
-        if load >= HEAVY_LOAD || self.policy.history().is_held {
+        if self.policy.may_move(load) {
             let candidates = self.placement.candidates()?;
             (sample.preferred, sample.node_load) = (candidates.preferred, candidates.node_load);
             sample.replicas = candidates.replicas;
