@@ -180,7 +180,7 @@ objects! {
         pub shard: Option<u32>,
         /// The leader, if there is one.
         pub leader: Option<String>,
-        /// The nodes that have a replica.
+        /// The nodes that have a replica, or will have one when the current move ends.
         pub members: Vec<String>,
         /// The preferred leader.
         pub preferred: Option<String>,
@@ -194,6 +194,34 @@ objects! {
         pub settled: bool,
         /// The replication lag in log entries, by node. Empty if the leader did not report it.
         pub lag: BTreeMap<String, u64>,
+        /// Number of queues in the shard. Null for the metadata group.
+        pub queues: Option<u64>,
+        /// The estimated disk space of one copy, in bytes. Null for the metadata group, or if no replica reported it.
+        pub bytes: Option<u64>,
+        /// Publishes and deliveries per second. Null for the metadata group, or if the leader did not report it.
+        pub load: Option<f64>,
+        /// Number of voters that are running and sound.
+        pub copies: u64,
+        /// The number of copies that the group should have, as far as there are nodes.
+        pub wanted_copies: u64,
+        /// The nodes that vote now. During a move, they differ from `members`.
+        pub voters: Vec<String>,
+        /// The voters that do not count as copies, because they are unreachable or unsound.
+        pub unsound: Vec<String>,
+        /// The replica move in progress, if there is one.
+        #[serde(rename = "move")]
+        pub replica_move: Option<ReplicaMove>,
+    }
+
+    /// A change of the nodes that store a shard.
+    pub struct ReplicaMove {
+        /// The nodes that lose their replica. Empty if the shard only gains copies.
+        pub from: Vec<String>,
+        /// The nodes that receive a replica. Empty if the shard only loses copies.
+        pub to: Vec<String>,
+        /// The estimated share of the shard that the slowest node in `to` has received, from 0 to 99. Null if it is unknown,
+        /// or if `to` is empty.
+        pub progress_percent: Option<u64>,
     }
 
     /// Settings that replace a node's configured ones until it restarts. Absent fields stay unchanged.

@@ -31,6 +31,8 @@ objects! {
         pub node: Option<String>,
         /// The node that hosts the queue.
         pub leader: Option<String>,
+        /// The shard that stores the queue. Null for a queue that is kept only in one node's memory.
+        pub shard: Option<u32>,
         /// The nodes that have a replica.
         pub members: Vec<String>,
         /// The members that are running.
@@ -218,6 +220,8 @@ objects! {
         pub group_by?: String,
         /// The time since the oldest ready message arrived, in milliseconds. Null if no message is ready.
         pub oldest_message_age_ms: Option<u64>,
+        /// The shard that stores the queue. Null for a queue that is kept only in one node's memory.
+        pub shard: Option<u32>,
         /// Number of replicas.
         pub replicas: u64,
         /// Number of replicas on running nodes.

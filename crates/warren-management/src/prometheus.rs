@@ -14,6 +14,7 @@ mod problems;
 mod queues;
 mod raft;
 mod selection;
+mod shards;
 mod standby;
 mod streams;
 
@@ -94,6 +95,7 @@ pub(crate) async fn page(
         u64::from(admin.ready().is_ok()),
     );
     cluster_metrics(&mut page, admin);
+    shards::write(&mut page, admin, directory).await;
     problems::write(&mut page, problems).await;
     standby::write(&mut page, admin).await;
     page.dual_prefix_gauge(
@@ -415,6 +417,11 @@ mod tests {
             "rabbitmq_queue_messages 4",
             "warren_shards 1",
             "warren_shards_led 1",
+            "warren_shard_queues{shard=\"1\"} 3",
+            "warren_shard_copies{shard=\"1\"} 1",
+            "warren_shard_wanted_copies{shard=\"1\"} 1",
+            "warren_shard_moving{shard=\"1\"} 0",
+            "warren_tolerated_failures 0",
             "warren_shards_without_leader 0",
             "warren_replication_lag_entries 0",
             "warren_connections 1",

@@ -121,6 +121,8 @@ pub(crate) struct Group {
     /// Serializes snapshot installation with appends. The write lock is held while a snapshot is installed.
     /// An append request holds a read lock until it is in Raft's queue.
     pub(crate) install_lock: Arc<tokio::sync::RwLock<()>>,
+    /// The bytes that have arrived of the latest snapshot, for reporting the progress of a move.
+    snapshot_bytes: AtomicU64,
     pub(crate) peers: Peers,
     lease: Mutex<LeaderLease>,
     /// When a candidate with a shorter log last asked for this node's vote.
@@ -197,6 +199,7 @@ impl Group {
             grants: Mutex::default(),
             purges,
             install_lock,
+            snapshot_bytes: AtomicU64::new(0),
             peers: peers.clone(),
             lease,
             rejected_shorter_log: Mutex::default(),
@@ -213,6 +216,14 @@ impl Group {
     /// Whether the group was stopped permanently.
     pub(crate) fn is_retired(&self) -> bool {
         self.retired.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_snapshot_bytes(&self, bytes: u64) {
+        self.snapshot_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        self.snapshot_bytes.load(Ordering::Relaxed)
     }
 
     /// Records a message from a leader.

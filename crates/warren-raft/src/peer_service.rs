@@ -481,6 +481,7 @@ async fn receive_snapshot_chunk(
     if node_health::refuses_entries(&shared, &group) {
         // The chunks received so far use disk space too.
         shared.incoming.discard(group.id);
+        group.set_snapshot_bytes(0);
         return Err(CallError::Refused("this node is low on disk".to_owned()));
     }
     if group.id != GroupId::METADATA {
@@ -498,7 +499,8 @@ async fn receive_snapshot_chunk(
     let taken = taken.await.map_err(stopped)?.map_err(|error| CallError::Refused(error.to_string()))?;
     let vote = match taken {
         // The vote in this response is only used to make a deposed leader stop sending.
-        ChunkOutcome::More => {
+        ChunkOutcome::More { received_bytes } => {
+            group.set_snapshot_bytes(received_bytes);
             let metrics = group.raft.server_metrics();
             openraft::async_runtime::WatchReceiver::borrow_watched(&metrics).vote
         }

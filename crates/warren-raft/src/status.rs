@@ -58,6 +58,8 @@ pub struct GroupStatus {
     /// Number of committed entries that this node does not have yet, according to the leader. `None` if this
     /// node is not in contact with the leader, or is a leader without a majority.
     pub missing: Option<u64>,
+    /// The bytes that this node has received of its latest snapshot.
+    pub snapshot_bytes: u64,
     /// The voters.
     pub members: Vec<NodeId>,
     /// The learners.
@@ -109,6 +111,7 @@ pub(crate) fn of(group: &Group) -> GroupStatus {
         applied: index(metrics.last_applied.map(|log_id| log_id.index)),
         purged: index(metrics.purged.map(|log_id| log_id.index)),
         missing: missing(in_contact, metrics.cluster_committed.map(|log_id| log_id.index), last_log),
+        snapshot_bytes: group.snapshot_bytes(),
         members: membership.voter_ids().map(NodeId).collect(),
         learners: membership.learner_ids().map(NodeId).collect(),
         replicas: replicas

@@ -58,7 +58,7 @@ class Step:
         if VARYING.search(self.script):
             text = re.sub(r"\d+", "0", text)
         if self.last_command().startswith("warren queues"):
-            text = re.sub(r"warren@\w+", "leader", text)
+            text = re.sub(r"warren@\w+([ \t]+\d+)?", "leader", text)
         if self.last_command() == "warren nodes":
             # Any node may lead the metadata group, and leaders are balanced slowly.
             text = re.sub(r"\b(leader|voter|follower)\b( +- +\d+ +\d+) +\d+", r"role\2", text)

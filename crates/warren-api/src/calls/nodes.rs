@@ -68,6 +68,32 @@ call_types! {
         pub entries: u64,
     }
 
+    /// Lists a node's replicas of shards.
+    pub struct GetReplicaReports {
+        /// Whether to estimate their sizes.
+        pub with_sizes: bool,
+    }
+
+    /// A node's replica of a shard.
+    pub struct ReplicaReport {
+        /// The shard's number.
+        pub shard: u32,
+        /// Whether the replica leads the shard.
+        pub is_leader: bool,
+        /// The replica's term.
+        pub term: u64,
+        /// The replica's last log index.
+        pub last_log: u64,
+        /// The voters, according to the replica's log.
+        pub voters: Vec<NodeId>,
+        /// The replica's estimated size, if it was requested and the store responded.
+        pub bytes: Option<u64>,
+        /// The bytes that the replica has received of its latest snapshot.
+        pub snapshot_bytes: u64,
+        /// The publishes and deliveries per [`PERIOD_MS`](warren_types::rates::PERIOD_MS), if the node serves the shard.
+        pub load: Option<u64>,
+    }
+
     /// An exchange and a routing key with which the node's clients have recently published unroutable messages.
     #[derive(Eq)]
     pub struct UnroutableRoute {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::findings::Findings;
-use super::{kinds, standby};
+use super::{kinds, standby, zones};
 use crate::nodes::{Node, Shard};
 use crate::standby::StandbyStatus;
 
@@ -55,6 +55,7 @@ impl ClusterFacts {
         }
         for shard in &self.shards {
             self.check_group(shard, findings);
+            zones::check(shard, &self.nodes, findings);
         }
         for node in &self.nodes {
             check_membership(node, findings);
@@ -82,7 +83,7 @@ impl ClusterFacts {
 
     fn check_group(&self, group: &Shard, findings: &mut Findings) {
         let voters: Vec<&String> = match group.shard {
-            Some(_) => group.members.iter().collect(),
+            Some(_) => group.voters.iter().collect(),
             None => self.nodes.iter().filter(|node| node.metadata_voter).map(|node| &node.node_id).collect(),
         };
         let running: Vec<&Node> = voters.iter().filter_map(|voter| self.running(voter)).collect();

@@ -255,6 +255,10 @@ kinds! {
         .summary("The setting replication_factor applies only to a new cluster: {}")
         .remedy("Change the cluster's number with `warren shards replicas COUNT`, or correct the setting and restart \
             the node");
+    ZONE_MAJORITY = warning("zone_majority", "one zone holds a majority")
+        .summary("One zone holds a majority that could be spread, so the loss of that zone would stop {}")
+        .remedy("Warren spreads the voters if the other zones have enough nodes that take replicas. Run `warren nodes \
+            undrain NODE` for their drained nodes, or add nodes to these zones");
     DISK_NEARLY_FULL = warning("disk_nearly_full", "{} is close to a disk alarm")
         .summary("Free disk space is close to the alarm threshold: {}")
         .remedy("Let consumers drain the queues, or add disk space. Delete no files from a data directory");

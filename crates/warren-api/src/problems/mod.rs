@@ -12,6 +12,7 @@ mod report;
 mod standby;
 #[cfg(test)]
 mod tests;
+mod zones;
 
 pub use self::clients::{ClientName, ConsumerFacts, Prefetch, Receiver, UnroutableFacts, shortened_name};
 pub use self::cluster::{ClusterFacts, HistoryDrops, is_majority_lost};

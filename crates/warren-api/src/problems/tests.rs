@@ -36,7 +36,8 @@ fn findings_after(fault: Fault) -> Findings {
     let mut facts = ClusterFacts {
         nodes: vec![node("n1"), node("n2"), node("n3")],
         shards: parsed!([
-            { "name": "1", "shard": 1, "leader": "N1", "members": ["N1", "N2", "N3"], "settled": true },
+            { "name": "1", "shard": 1, "leader": "N1", "members": ["N1", "N2", "N3"], "settled": true,
+                "voters": ["N1", "N2", "N3"] },
             { "name": "metadata", "leader": "N1", "settled": true }
         ]),
         standby: parsed!({ "state": "standby", "stage": "following", "connected": true, "lag_ms": 150,
@@ -54,6 +55,7 @@ fn findings_after(fault: Fault) -> Findings {
 const FAULTS: &[(Fault, &str, &str)] = &[
     (|_| {}, "", ""),
     (|c| c.nodes[1].running = false, "node_down under_replicated", "down or unreachable: n2."),
+    (|c| (c.shards[0].voters[2], c.shards[0].settled) = parsed!(["N0", false]), "under_replicated replicas_moving", "1 (2 of 3)"),
     (|c| c.unsound = parsed!(["N2"]), "under_replicated", "1 (2 of 3)"),
     (|c| (c.nodes[1].running, c.nodes[2].running) = (false, false), "majority_lost leaderless_shards node_down",
         "1, metadata"),

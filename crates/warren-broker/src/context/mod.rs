@@ -115,6 +115,8 @@ pub struct Broker {
     pub(crate) links: LinkReports,
     /// The protocols of this node's open listeners, which it reports to other nodes.
     pub(crate) listener_protocols: parking_lot::Mutex<Vec<String>>,
+    /// Serializes reads of the shards' sizes, so that a stalled disk blocks only one thread.
+    pub(crate) shard_size_reads: Arc<tokio::sync::Mutex<()>>,
     /// Returns the problems that only this node can detect. The HTTP API sets it.
     pub(crate) findings: std::sync::OnceLock<FindingReporter>,
 }
@@ -187,6 +189,7 @@ impl Broker {
             events: Arc::new(Events::new(Arc::clone(&cluster), Arc::clone(&sessions), Arc::clone(&alarms))),
             links: LinkReports::default(),
             listener_protocols: parking_lot::Mutex::default(),
+            shard_size_reads: Arc::default(),
             findings: std::sync::OnceLock::new(),
             cluster,
             running,

@@ -15,12 +15,13 @@ mod partial;
 mod preview;
 mod replay;
 mod settings;
+mod shard_details;
 mod standby;
 
 use std::sync::Arc;
 
 use warren_types::groups::GroupBy;
-use warren_types::{FieldTable, NodeId, QueueSpec, ShardId};
+use warren_types::{FieldTable, NodeId, QueueHost, QueueSpec, ShardId};
 
 pub use warren_api::calls::{Attempt, NodeStatus, ProcessStats, ReplicaLag};
 pub use warren_catalogue::is_stream;
@@ -76,6 +77,7 @@ pub use self::settings::{
     LOG_FORMAT, LogFormats, ParameterRecord, TopicPermissionRecord, UPGRADE_HOLD, UserLimits, VhostLimits,
     VhostMetadata,
 };
+pub use self::shard_details::{MoveInfo, ShardDetails};
 pub use self::standby::{PairingOptions, Promotion, Role, Stage, StandbyPeer, StandbyStatus, Verification};
 pub use super::{CatalogueReader, CopiesForecast, Operator, Pinned, QueueCopiesChange};
 pub use crate::client::streams::super_streams::SuperStreamError;
@@ -147,6 +149,15 @@ pub struct QueueInfo {
 }
 
 impl QueueInfo {
+    /// Returns the shard that stores the queue, or `None` if one node keeps it in memory.
+    #[must_use]
+    pub fn shard(&self) -> Option<ShardId> {
+        match self.spec.host {
+            QueueHost::Shard(shard) => Some(shard),
+            QueueHost::Node(..) => None,
+        }
+    }
+
     /// Returns the number of messages that are ready, unacknowledged or waiting for a retry, as RabbitMQ counts them.
     #[must_use]
     pub fn messages(&self) -> Option<u64> {

@@ -33,6 +33,7 @@ mod replay_producers;
 mod replica_counts;
 mod service;
 mod settings;
+mod shard_details;
 mod standby;
 mod streams;
 pub(crate) mod timelines;

@@ -55,6 +55,7 @@ use super::losses::{DropReason, DropReporter};
 use super::memory::HostMemory;
 use super::overflow::Overflow;
 use super::pacing::HostPaces;
+use super::throughput::ThroughputMeter;
 use super::transient::TransientStore;
 use crate::mailbox::Mailbox;
 use crate::queues::relocation::Relocation;
@@ -219,6 +220,7 @@ fn start(
         replies: HeldReplies::new(probe),
         backend,
         locality,
+        meter: ThroughputMeter::new(Instant::now()),
         relocations: Vec::new(),
         handover: None,
         handover_requests,
@@ -240,8 +242,15 @@ fn start(
     let hosts = Arc::clone(&context.hosts);
     let SessionKey(number) = hosts.next_key();
     let last_totals = Arc::new(Mutex::new(Some(HostTotals::default())));
-    let handle =
-        HostHandle { inputs, term, number, stop, last_totals: Arc::clone(&last_totals), consumer_groups };
+    let handle = HostHandle {
+        inputs,
+        term,
+        number,
+        stop,
+        last_totals: Arc::clone(&last_totals),
+        consumer_groups,
+        throughput: Arc::clone(&task.meter.throughput),
+    };
     hosts.insert(host, handle);
     context.hosts.tasks.spawn(async move {
         task.await_catalogue(catalogue_current).await;
@@ -287,6 +296,7 @@ struct HostTask {
     backend: Backend,
     /// `None` if the host never moves because of its traffic.
     locality: Option<Locality>,
+    meter: ThroughputMeter,
     /// The requests that wait for the end of this turn.
     relocations: Vec<Relocation>,
     handover: Option<Handover>,
@@ -450,6 +460,7 @@ impl HostTask {
             for request in std::mem::take(&mut self.relocations) {
                 Box::pin(self.relocate(request)).await;
             }
+            self.meter.poll(self.woken);
             if self.handover.is_none() {
                 self.follow_traffic();
             } else if Box::pin(self.continue_handover()).await {
@@ -468,6 +479,7 @@ impl HostTask {
                 }
                 HostInput::Frame(key, frame) => {
                     self.locality.iter_mut().for_each(|locality| locality.on_received(key, &frame));
+                    self.meter.on_received(&frame);
                     self.step(Input::Frame(key, frame));
                 }
                 HostInput::Term { request, node, term } => self.replies.on_term(request, node, term),
@@ -522,6 +534,7 @@ impl HostTask {
             Output::Send(key, mut frame) => {
                 self.add_oldest_ready_times(&mut frame);
                 self.locality.iter_mut().for_each(|locality| locality.on_sent(key, &frame));
+                self.meter.on_sent(&frame);
                 if let Some(frame) = self.replies.pass(key, frame) {
                     self.send(key, frame);
                 }

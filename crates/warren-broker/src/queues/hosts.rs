@@ -15,6 +15,7 @@ use warren_types::{NodeId, QueueHost, QueueId, RequestId, Term};
 use super::consumer_groups::GroupCoordinator;
 use super::inspection::{HostTotals, Inspection};
 use super::pacing::Paces;
+use super::throughput::Throughput;
 use crate::mailbox::Mailbox;
 use crate::queues::relocation::Relocation;
 
@@ -62,6 +63,7 @@ pub(crate) struct HostHandle {
     pub(super) last_totals: Arc<Mutex<Option<HostTotals>>>,
     /// The groups of single active consumers on the host's streams.
     pub(crate) consumer_groups: Arc<GroupCoordinator>,
+    pub(crate) throughput: Arc<Throughput>,
 }
 
 impl HostHandle {

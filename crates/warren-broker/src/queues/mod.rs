@@ -19,5 +19,6 @@ pub(crate) mod pacing;
 pub(crate) mod relocation;
 pub(crate) mod saved_files;
 pub(crate) mod slots;
+pub(crate) mod throughput;
 pub(crate) mod totals;
 pub(crate) mod transient;

@@ -27,7 +27,7 @@ pub(crate) struct QueuesArguments {
 
 #[derive(Debug, Subcommand)]
 enum Queues {
-    /// List queues with their message counts, consumers and leaders (the default).
+    /// List queues with their message counts, consumers, leaders and shards (the default).
     List(ListArguments),
     /// Create a durable queue, unless an equivalent one exists.
     Declare {
@@ -90,6 +90,9 @@ struct ListArguments {
     /// List only the queues in this virtual host.
     #[arg(long, short = 'p', value_name = "NAME")]
     vhost: Option<String>,
+    /// List only the queues in this shard.
+    #[arg(long, value_name = "NUMBER")]
+    shard: Option<u32>,
     /// Also show each queue's state, delayed messages, message groups, and the age of its oldest ready message.
     #[arg(long)]
     wide: bool,
@@ -142,11 +145,12 @@ fn purge(target: &QueueTarget, include_delayed: bool) -> Result<(), Failure> {
 }
 
 fn list(arguments: &ListArguments) -> Result<(), Failure> {
-    let ListArguments { vhost, wide, connection } = arguments;
-    let path = match vhost {
+    let ListArguments { vhost, shard, wide, connection } = arguments;
+    let mut path = match vhost {
         Some(vhost) => format!("/api/queues/{}", encode(vhost)),
         None => "/api/queues".to_owned(),
     };
+    path.extend(shard.map(|shard| format!("?shard={shard}")));
     connection.print(connection.api()?.get(&path)?, |queues: Vec<Queue>| table(&queues, *wide).to_string())
 }
 
@@ -160,6 +164,8 @@ fn table(queues: &[Queue], is_wide: bool) -> Table {
     if has_waiting {
         columns.extend(["retrying", "scheduled", "held"]);
     }
+    let before_shard = columns.len();
+    columns.push("shard");
     let mut table = Table::new(&columns, 2);
     for queue in queues {
         let cells = [
@@ -179,7 +185,9 @@ fn table(queues: &[Queue], is_wide: bool) -> Table {
             .zip(queue.messages_scheduled)
             .map(|(all, scheduled)| all.saturating_sub(scheduled));
         let waiting = [retrying, queue.messages_scheduled, queue.messages_held].map(or_dash);
-        table.row(cells.into_iter().take(fixed).chain(waiting).take(columns.len()));
+        table.row(
+            cells.into_iter().take(fixed).chain(waiting).take(before_shard).chain([or_dash(queue.shard)]),
+        );
     }
     table
 }
@@ -192,16 +200,16 @@ mod tests {
     fn the_queue_table_has_one_row_per_queue() {
         let queue = json!({ "vhost": "/", "name": "hello", "messages_ready": 3, "messages_unacknowledged": 1,
             "consumers": 2, "leader": "warren@a", "state": "paused", "messages_delayed": 0,
-            "oldest_message_age_ms": 61_900 });
+            "oldest_message_age_ms": 61_900, "shard": 7 });
         let queues = [decode(queue).unwrap()];
         assert_eq!(
             table(&queues, false).plain(),
-            "vhost\tname\tready\tunacked\tconsumers\tleader\n/\thello\t3\t1\t2\twarren@a\n"
+            "vhost\tname\tready\tunacked\tconsumers\tleader\tshard\n/\thello\t3\t1\t2\twarren@a\t7\n"
         );
         assert_eq!(
             table(&queues, true).plain(),
-            "vhost\tname\tready\tunacked\tconsumers\tleader\tstate\tdelayed\tgroups\toldest s\n\
-             /\thello\t3\t1\t2\twarren@a\tpaused\t0\t-\t61\n"
+            "vhost\tname\tready\tunacked\tconsumers\tleader\tstate\tdelayed\tgroups\toldest s\tshard\n\
+             /\thello\t3\t1\t2\twarren@a\tpaused\t0\t-\t61\t7\n"
         );
     }
 }

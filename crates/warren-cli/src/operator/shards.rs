@@ -25,7 +25,9 @@ pub(crate) struct ShardsArguments {
 
 #[derive(Debug, Subcommand)]
 enum Shards {
-    /// List the metadata group and the shards, with their leaders and replicas (the default).
+    /// List the metadata group and the shards, with their leaders, replicas, size, load and moves (the default).
+    ///
+    /// `warren queues --shard NUMBER` lists a shard's queues.
     List(Connection),
     /// Add shards until the cluster has TOTAL of them.
     ///

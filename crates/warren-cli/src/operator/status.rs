@@ -3,9 +3,9 @@
 use serde::Deserialize;
 use serde_json::json;
 use warren_api::problems::format_millis;
-use warren_api::{Node, Overview, Shard, StandbyStatus};
+use warren_api::{Node, Overview, Redundancy, ReplicaMove, Shard, StandbyStatus};
 
-use super::api::Failure;
+use super::api::{Failure, decode};
 use super::nodes::nodes_table;
 use super::table::{Table, or_dash};
 use super::{Connection, pluralize, pluralize_known};
@@ -17,15 +17,19 @@ struct Status {
     nodes: Vec<Node>,
     shards: Vec<Shard>,
     standby: Option<StandbyStatus>,
+    redundancy: Option<Redundancy>,
 }
 
 /// Runs `warren status`.
 pub(crate) fn status(connection: &Connection) -> Result<(), Failure> {
     let api = connection.api()?;
+    let shards = api.get("/api/warren/shards")?;
     let status = json!({
         "overview": api.get("/api/overview")?,
         "nodes": api.get("/api/nodes")?,
-        "shards": api.get("/api/warren/shards")?,
+        // Derived from the list, so that both describe the same moment.
+        "redundancy": Redundancy::of(&decode::<Vec<Shard>>(shards.clone())?),
+        "shards": shards,
         "standby": api.get("/api/standby")?,
     });
     connection.print(status, |status: Status| status.format())
@@ -51,7 +55,7 @@ pub(super) fn standby_line(status: &StandbyStatus) -> Option<String> {
 
 impl Status {
     fn format(&self) -> String {
-        let Self { overview, nodes, shards, standby } = self;
+        let Self { overview, nodes, shards, standby, redundancy } = self;
         let queried = escaped(&or_dash(overview.node.as_ref()));
         if overview.cluster_name.is_empty() && nodes.is_empty() {
             return format!("Node {queried} has not joined a cluster yet. Run `warren doctor` for advice.\n");
@@ -73,13 +77,20 @@ impl Status {
             pluralize_known(objects.consumers, "consumer"),
             pluralize_known(objects.connections, "connection"),
         ));
+        sections.extend(redundancy.as_ref().map(|found| format!("{}\n", escaped(&found.text))));
         sections.retain(|section| !section.is_empty());
         sections.join("\n")
     }
 }
 
 pub(super) fn shards_table(shards: &[Shard]) -> Table {
-    let mut table = Table::new(&["shard", "leader", "replicas", "term", "applied", "lag"], 3);
+    let mut table = Table::new(
+        &[
+            "shard", "leader", "replicas", "term", "applied", "lag", "queues", "bytes", "load", "copies",
+            "move",
+        ],
+        3,
+    );
     for shard in shards {
         table.row([
             shard.name.clone(),
@@ -88,9 +99,23 @@ pub(super) fn shards_table(shards: &[Shard]) -> Table {
             shard.term.to_string(),
             or_dash(shard.applied),
             format_lag(shard),
+            or_dash(shard.queues),
+            or_dash(shard.bytes),
+            or_dash(shard.load.map(f64::round)),
+            or_dash(
+                (!shard.voters.is_empty()).then(|| format!("{} of {}", shard.copies, shard.wanted_copies)),
+            ),
+            or_dash(shard.replica_move.as_ref().map(format_move)),
         ]);
     }
     table
+}
+
+/// Describes a move, such as `from warren@a to warren@d, 40%`.
+fn format_move(ReplicaMove { from, to, progress_percent }: &ReplicaMove) -> String {
+    let ends = [("from", from), ("to", to)].into_iter().filter(|(_, nodes)| !nodes.is_empty());
+    let ends = Vec::from_iter(ends.map(|(word, nodes)| format!("{word} {}", nodes.join(" "))));
+    ends.join(" ") + &progress_percent.map(|percent| format!(", {percent}%")).unwrap_or_default()
 }
 
 /// Lists the followers that are behind, with their lag in log entries, such as `warren@b 12`. Returns `0` if all have
@@ -127,7 +152,22 @@ mod tests {
         let shard = json!({ "name": "1", "leader": null, "members": ["a", "b"], "term": 4, "applied": 9 });
         assert_eq!(
             shards_table(&[decode(shard).unwrap()]).plain(),
-            "shard\tleader\treplicas\tterm\tapplied\tlag\n1\t-\ta b\t4\t9\t-\n"
+            "shard\tleader\treplicas\tterm\tapplied\tlag\tqueues\tbytes\tload\tcopies\tmove\n\
+             1\t-\ta b\t4\t9\t-\t-\t-\t-\t-\t-\n"
         );
+    }
+
+    #[test]
+    fn a_shard_shows_its_size_its_copies_and_its_move() {
+        for (replica_move, text) in [
+            (json!({ "from": ["c"], "to": ["d"], "progress_percent": 40 }), "from c to d, 40%"),
+            (json!({ "to": ["d", "e"] }), "to d e"),
+            (json!({ "from": ["c"] }), "from c"),
+        ] {
+            let shard = json!({ "queues": 4, "bytes": 1024, "load": 12.6, "copies": 2, "wanted_copies": 3,
+                "voters": ["a", "b", "c"], "move": replica_move });
+            let table = shards_table(&[decode(shard).unwrap()]).plain();
+            assert!(table.ends_with(&format!("\t4\t1024\t13\t2 of 3\t{text}\n")), "{table}");
+        }
     }
 }

@@ -165,6 +165,12 @@ pub(super) fn write_per_queue(page: &mut Page, prefix: &str, selection: &Selecti
         }
         let own_prefix = prefix.replace("rabbitmq", "warren");
         message_age::write_per_queue(page, &own_prefix, queues, label);
+        let shards = queues.iter().filter_map(|queue| Some((label(queue), queue.shard()?.0.into())));
+        page.rows(
+            &format!("{own_prefix}_queue_shard"),
+            "The number of the shard that stores the queue.",
+            shards,
+        );
         // Most queues do not deduplicate, and need no series for it.
         let duplicates = |queue| Some(counted_here(queue)?.duplicate).filter(|count| *count > 0);
         let rows = queues.iter().filter_map(|queue| Some((label(queue), duplicates(queue)?)));

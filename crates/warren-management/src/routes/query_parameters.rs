@@ -18,6 +18,7 @@ const PAGE_SIZE: QueryParameter = ("page_size", "integer", "Items per page: 100 
 const NAME: QueryParameter = ("name", "string", "A case-insensitive substring of the name.");
 const USE_REGEX: QueryParameter = ("use_regex", "boolean", "Treat `name` as a regular expression.");
 const SORT: QueryParameter = ("sort", "string", "The field to sort by. Dots select nested fields.");
+const SHARD: QueryParameter = ("shard", "integer", "Only queues in this shard.");
 const SORT_REVERSE: QueryParameter = ("sort_reverse", "boolean", "Reverse the order.");
 
 pub(super) const LIST: &[QueryParameter] = &[
@@ -41,11 +42,14 @@ pub(super) const LIST: &[QueryParameter] = &[
     COLUMNS,
 ];
 
-pub(super) const LIST_QUEUES: &[QueryParameter] = &[(
-    "only",
-    "array",
-    "Filters: `dead_letters`, or `needs_attention` (not running, a policy conflict, or messages but no consumers).",
-)];
+pub(super) const LIST_QUEUES: &[QueryParameter] = &[
+    (
+        "only",
+        "array",
+        "Filters: `dead_letters`, or `needs_attention` (not running, a policy conflict, or messages but no consumers).",
+    ),
+    SHARD,
+];
 
 pub(super) const SEARCH_QUEUES: &[QueryParameter] = &[
     PAGE,
@@ -56,6 +60,7 @@ pub(super) const SEARCH_QUEUES: &[QueryParameter] = &[
     SORT_REVERSE,
     ("vhost", "string", "Only queues in this virtual host."),
     ("type", "string", "Only queues of this type."),
+    SHARD,
     (
         "only",
         "array",

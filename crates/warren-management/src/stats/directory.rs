@@ -141,6 +141,15 @@ impl Directory {
         counts.filter(|(host, _)| hosts.contains(host)).map(|(_, count)| count).sum()
     }
 
+    /// Returns the number of queues on each host that has any.
+    pub(crate) fn count_by_host(&self) -> BTreeMap<QueueHost, usize> {
+        let mut counts = BTreeMap::new();
+        for (host, count) in self.vhosts.values().flat_map(|queues| &queues.count_by_host) {
+            *counts.entry(*host).or_default() += count;
+        }
+        counts
+    }
+
     /// Returns whether one virtual host, or any, has streams.
     pub(crate) fn has_streams(&self, vhost: Option<&str>) -> bool {
         self.summaries(vhost).any(|queues| queues.has_streams)

@@ -98,6 +98,24 @@ async fn each_node_has_its_own_plugins_limits_and_alarms() {
     assert_eq!(client.get("/api/health/checks/local-alarms").await.body, json!({ "status": "ok" }));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn each_stopped_node_costs_a_copy_and_a_tolerated_failure() {
+    let [a, b, c] = TestNode::cluster(3).await;
+    let (client, redundancy) = (a.client("guest"), "/api/warren/redundancy");
+    let shard = json!({ "queues": 3, "copies": 3, "wanted_copies": 3, "unsound": [], "move": null });
+    client.wait_for("/api/warren/shards", json!([{ "queues": null, "copies": 3 }, shard])).await;
+    client.wait_for(redundancy, json!({ "tolerated_failures": 1 })).await;
+    a.wait_for_metrics(|| View::Aggregated, &["warren_tolerated_failures 1"]).await;
+    drop(c);
+    let shard = json!({ "copies": 2, "wanted_copies": 3, "unsound": ["warren@c"] });
+    client.wait_for("/api/warren/shards", json!([shard, shard])).await;
+    client.wait_for(redundancy, json!({ "tolerated_failures": 0 })).await;
+    drop(b);
+    client.wait_for(redundancy, json!({ "tolerated_failures": null, "limited_by": ["metadata", "1"] })).await;
+    let lines = ["warren_tolerated_failures 0", "warren_shard_copies{shard=\"1\"} 1"];
+    a.wait_for_metrics(|| View::Aggregated, &lines).await;
+}
+
 /// Stops `warren@b` and `warren@c`, and waits until `warren@a` has detected it.
 async fn without_a_majority() -> TestNode {
     let [a, b, c] = TestNode::cluster(3).await;

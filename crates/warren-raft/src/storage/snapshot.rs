@@ -177,6 +177,7 @@ pub(crate) struct Incoming(Mutex<BTreeMap<GroupId, Transfer>>);
 struct Transfer {
     id: u64,
     next: u32,
+    received_bytes: u64,
     content: Content,
 }
 
@@ -188,7 +189,7 @@ enum Content {
 /// The result of accepting a chunk.
 pub(crate) enum ChunkOutcome {
     /// More chunks follow.
-    More,
+    More { received_bytes: u64 },
     /// The last chunk has arrived, so the snapshot can be installed.
     Complete { vote: Vote, meta: SnapshotMeta, data: SnapshotData },
 }
@@ -231,12 +232,13 @@ impl Incoming {
                 None => Content::InMemory(Vec::new()),
                 Some(writer) => Content::Shard(Box::new(writer)),
             };
-            Some(Transfer { id: chunk.transfer, next: 0, content })
+            Some(Transfer { id: chunk.transfer, next: 0, received_bytes: 0, content })
         } else {
             self.0.lock().remove(&group)
         };
         let fits = |transfer: &Transfer| transfer.id == chunk.transfer && transfer.next == chunk.number;
         let mut transfer = transfer.filter(fits).ok_or(ChunkError::OutOfOrder)?;
+        transfer.received_bytes += chunk.data.len() as u64;
         match &mut transfer.content {
             Content::InMemory(whole) if whole.len() + chunk.data.len() > CATALOGUE_BYTES_MAX => {
                 return Err(ChunkError::TooLarge);
@@ -246,8 +248,9 @@ impl Incoming {
         }
         if !chunk.last {
             transfer.next += 1;
+            let received_bytes = transfer.received_bytes;
             self.0.lock().insert(group, transfer);
-            return Ok(ChunkOutcome::More);
+            return Ok(ChunkOutcome::More { received_bytes });
         }
         let data = match transfer.content {
             Content::InMemory(whole) => SnapshotData::InMemory(Box::new(whole.into())),

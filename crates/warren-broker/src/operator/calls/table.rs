@@ -11,7 +11,7 @@ use warren_types::groups::GroupList;
 use super::{Call, serve, split_request};
 use crate::context::Broker;
 use crate::messages::{browse, control, selected, transfer};
-use crate::operator::{cluster, compaction, node_requests, passwords};
+use crate::operator::{cluster, compaction, node_requests, passwords, shard_details};
 
 /// Operators need the shard list most when a node is stalled, and tools list virtual hosts before most operations.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -60,6 +60,8 @@ calls! {
         => |broker, request| Some(node_requests::vhosts(broker, request.vhost.as_deref()));
     GetProcessStats -> ProcessStats => |broker, _| Some(broker.process_stats());
     GetNodeStatus -> NodeStatus, within SHORT_TIMEOUT => |broker, _| Some(cluster::local_status(broker));
+    GetReplicaReports -> Vec<ReplicaReport>, within SHORT_TIMEOUT
+        => |broker, request| Some(shard_details::local_reports(broker, &request).await);
     GetLinkReports -> Vec<String> => |broker, _| Some(broker.links.reports());
     Compact -> Compacted => |broker, request| Some(compaction::respond(broker, request.id));
 

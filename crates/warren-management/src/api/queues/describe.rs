@@ -31,6 +31,7 @@ pub(super) fn describe_queue(queue: &QueueInfo, names: &NodeNames) -> Queue {
         old_declarations: describe_old_declarations(&queue.old_declarations),
         node: leader.clone(),
         leader,
+        shard: queue.shard().map(|shard| shard.0),
         members: names.all(&queue.members),
         online: names.all(&queue.online),
         state: state(queue).into(),

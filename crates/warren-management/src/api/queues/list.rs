@@ -33,7 +33,7 @@ impl ApiRequest<'_> {
     async fn list_queues(&self, vhost: Option<&str>, user: Option<String>) -> Result<Reply, ApiError> {
         let only = self.query.iter().filter(|(key, value)| key == "only" && !value.is_empty());
         let filters: Vec<Filter> = only.map(|(_, value)| filter(value)).collect::<Result<_, _>>()?;
-        let names = self.node_names();
+        let (names, host) = (self.node_names(), self.requested_shard()?);
         let directory = self.stats.queues.directory(self.admin).await?;
         let is_listed =
             |name: &&Arc<str>| vhost.is_none_or(|vhost| ***name == *vhost) && self.caller.can_see(name);
@@ -44,6 +44,10 @@ impl ApiRequest<'_> {
         let select = move |list: &ListQuery| {
             let mut positions = Vec::new();
             vhosts.iter().for_each(|vhost| directory.add_positions(vhost, &mut positions));
+            if let Some(host) = host {
+                positions
+                    .retain(|position| directory.at(*position).is_some_and(|entry| entry.class.host == host));
+            }
             if let Some(user) = user {
                 let is_declarer = |entry: Entry<'_>| reader.is_declared_by(entry.vhost, entry.id, &user);
                 positions.retain(|position| directory.at(*position).is_some_and(is_declarer));

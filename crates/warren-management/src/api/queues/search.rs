@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use warren_api::{MessageStats, QueueSearchResult, QueueSummary, Rate};
 use warren_broker::admin::{CatalogueReader, is_internal_queue};
+use warren_types::QueueHost;
 
 use crate::api::{ApiRequest, NodeNames};
 use crate::error::ApiError;
@@ -99,6 +100,7 @@ struct Search {
     /// Whether any policy sets a dead-letter exchange.
     has_dead_letter_policy: bool,
     kind: Option<String>,
+    host: Option<QueueHost>,
     only: Vec<Filter>,
     order: Order,
     names: NodeNames,
@@ -113,6 +115,7 @@ impl Search {
         for entry in self.vhosts.iter().flat_map(|vhost| directory.queues(vhost)) {
             let stats = self.stats(&entry);
             if self.kind.as_ref().is_none_or(|kind| entry.class.kind == *kind)
+                && self.host.is_none_or(|host| entry.class.host == host)
                 && self.only.iter().all(|only| self.passes(&entry, &stats, *only))
                 && matcher.matches(entry.name)
             {
@@ -187,6 +190,7 @@ impl Search {
             exclusive: spec.exclusive.is_some(),
             internal: is_internal_queue(entry.name),
             arguments: field_table::to_map(&spec.arguments),
+            shard: info.shard().map(|shard| shard.0),
             policy: info.policy,
             dead_letters: spec.arguments.contains_key("x-dead-letter-exchange")
                 || info.effective_policy.contains_key("dead-letter-exchange"),
@@ -225,7 +229,7 @@ impl Search {
 }
 
 impl ApiRequest<'_> {
-    /// Searches the queues. Accepts the query parameters of `/api/queues`, plus `vhost`, `type` and any
+    /// Searches the queues. Accepts the query parameters of `/api/queues`, plus `vhost`, `type`, `shard` and any
     /// number of `only` filters.
     pub(crate) async fn search_queues(&self) -> Result<Reply, ApiError> {
         let get = |key: &str| {
@@ -251,6 +255,7 @@ impl ApiRequest<'_> {
             vhosts: vhosts.collect(),
             has_dead_letter_policy,
             kind: get("type").map(str::to_owned),
+            host: self.requested_shard()?,
             only,
             order,
             names: self.node_names(),

@@ -167,7 +167,10 @@ pub(super) static ROUTES: &[Route] = routes! {
     #[planned]
     DELETE "/api/warren/upgrade/hold" [Administrator] Ignored Audited -> NoContent
         => call!(|api| api.finalize_upgrade().await);
-    /// List the Raft groups and their replication lag
+    /// Get the number of node failures that the cluster tolerates now
+    GET "/api/warren/redundancy" [Monitoring] Ignored Read -> Object(Redundancy)
+        => call!(|api| api.redundancy().await);
+    /// List the Raft groups with their replication lag, size, load, copies and moves
     GET "/api/warren/shards" [Monitoring] Ignored Read -> List(Shard) => call!(|api| api.shards().await);
     /// Add shards until the cluster has the given number
     PUT "/api/warren/shards" [Administrator] Json(ShardCount) Audited -> NoContent

@@ -8,7 +8,7 @@ use serde_json::Value;
 use warren_api::problems::{ClientName, ClusterFacts, Findings, HistoryDrops, UnroutableFacts};
 use warren_api::{HealthIssue, Node, Shard, StandbyPeer, StandbyStatus};
 use warren_broker::admin::{
-    HealthReport, NodeInfo, NodeStatus, Operator, ProcessStats, ShardInfo, UPGRADE_HOLD,
+    HealthReport, NodeInfo, NodeStatus, Operator, ProcessStats, ShardDetails, ShardInfo, UPGRADE_HOLD,
 };
 use warren_types::NodeId;
 
@@ -16,7 +16,9 @@ use super::local::{check_node_certificates, is_local};
 use super::upstreams::check_upstreams;
 
 pub(super) async fn collect(admin: Arc<Operator>) -> Findings {
-    let (statuses, process_stats, links, flow, standby) = tokio::join!(
+    let shards = admin.shards();
+    let (details, statuses, process_stats, links, flow, standby) = tokio::join!(
+        admin.shard_voters(&shards),
         admin.node_statuses(),
         admin.process_stats(),
         admin.link_reports(),
@@ -29,7 +31,7 @@ pub(super) async fn collect(admin: Arc<Operator>) -> Findings {
     let unsound = nodes.iter().filter(|node| node.troubles.iter().any(HealthReport::is_unsound));
     let facts = ClusterFacts {
         nodes: nodes.iter().map(|node| node_facts(node, process_stats.get(&node.id))).collect(),
-        shards: admin.shards().iter().map(|shard| shard_facts(shard, &statuses)).collect(),
+        shards: shards.iter().map(|shard| shard_facts(shard, details.get(&shard.shard), &statuses)).collect(),
         unsound: unsound.map(|node| id_of(node.id)).collect(),
         expected_nodes: admin.expected_nodes(),
         standby: standby_facts(standby),
@@ -83,6 +85,7 @@ fn node_facts(node: &NodeInfo, process_stats: Option<&ProcessStats>) -> Node {
         running: node.running,
         being_drained: node.duty != "full",
         duty: node.duty.into(),
+        zone: node.zone.clone(),
         metadata_voter: node.metadata_voter,
         replicas: node.replicas as u64,
         has_saved_messages: node.has_saved_messages,
@@ -96,7 +99,11 @@ fn node_facts(node: &NodeInfo, process_stats: Option<&ProcessStats>) -> Node {
     }
 }
 
-fn shard_facts(shard: &ShardInfo, statuses: &HashMap<NodeId, NodeStatus>) -> Shard {
+fn shard_facts(
+    shard: &ShardInfo,
+    details: Option<&ShardDetails>,
+    statuses: &HashMap<NodeId, NodeStatus>,
+) -> Shard {
     let of_leader = shard.leader.and_then(|leader| statuses.get(&leader));
     let lags = of_leader.into_iter().flat_map(|status| &status.lags).filter(|lag| lag.shard == shard.shard);
     Shard {
@@ -104,6 +111,7 @@ fn shard_facts(shard: &ShardInfo, statuses: &HashMap<NodeId, NodeStatus>) -> Sha
         shard: shard.shard.map(|number| number.0),
         leader: shard.leader.map(id_of),
         members: shard.members.iter().copied().map(id_of).collect(),
+        voters: details.into_iter().flat_map(|details| &details.voters).copied().map(id_of).collect(),
         settled: shard.settled,
         lag: lags.map(|lag| (id_of(lag.node), lag.entries)).collect(),
         ..Shard::default()
