@@ -103,6 +103,7 @@ const FILES: &[File] = files! {
     "views/replay.js"
     "views/scheduled.js"
     "views/settings.js"
+    "views/shards.js"
     "views/standby.js"
     "views/streams.js"
     "views/timeline.js"

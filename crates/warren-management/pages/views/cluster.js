@@ -1,19 +1,18 @@
 // @ts-check
-// Nodes and shards: leaders, replication lag and replica moves.
+// The Cluster page: the nodes, their shards, and the failures that the cluster tolerates.
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { send } from "../core/api.js";
 import { bytes, count, duration, plural } from "../core/format.js";
 import { path } from "../core/route.js";
 import { openDialog } from "../ui/dialog.js";
-import { badge, bar, card, empty, facts, head, loaded, state } from "../ui/parts.js";
+import { bar, card, empty, facts, head, loaded, state } from "../ui/parts.js";
 import { openPlanDialog } from "../ui/plan.js";
 import { unhealthyState } from "./overview.js";
+import { byZone, movesCard, shardsCard } from "./shards.js";
 
-/** @typedef {{ name: string, leader: string | null, members: string[], preferred: string | null, term: number, settled: boolean, lag: Record<string, number> }} Shard */
+/** @typedef {import("./shards.js").Shard} Shard */
 
-/** A follower is shown as lagging when it is more than this many log entries behind. */
-const LAG_THRESHOLD = 100;
 const ACTIONS = /** @type {const} */ ({
   drain: ["Drain", "The node transfers its leaderships, and any replicas that other nodes can take. Its clients stay connected. Drain a node before maintenance."],
   undrain: ["Undrain", "The node receives replicas and leaderships again."],
@@ -75,13 +74,13 @@ export function cluster(context) {
   };
   return {
     title: "Cluster",
-    watches: () => ["/nodes", "/warren/shards"],
+    watches: () => ["/nodes", "/warren/shards", "/warren/redundancy"],
     update: ([nodes]) => {
       for (const { name, duty, moving } of Array.isArray(nodes) ? nodes : []) before.set(name, duty === "full" ? 0 : Math.max(before.get(name) ?? 0, moving));
     },
-    view: ([nodes, shards]) => html`
-      ${head("Cluster", { note: Array.isArray(shards) && Array.isArray(nodes) ? summary(shards, nodes) : nothing })}
-      ${loaded(nodes, (/** @type {any[]} */ list) => requested && !list.some(({ name }) => name === requested) ? empty("Not found", `The cluster has no node ${requested}.`) : html`<div class="nodes">${(requested ? list.filter(({ name }) => name === requested) : list).map((node) => card(node.name, html`
+    view: ([nodes, shards, redundancy]) => html`
+      ${head("Cluster", { note: Array.isArray(shards) && Array.isArray(nodes) ? html`<span class="verdicts">${summary(shards, nodes)} ${tolerance(redundancy)}</span>` : nothing })}
+      ${loaded(nodes, (/** @type {any[]} */ list) => requested && !list.some(({ name }) => name === requested) ? empty("Not found", `The cluster has no node ${requested}.`) : html`<div class="nodes">${(requested ? list.filter(({ name }) => name === requested) : [...list].sort(byZone)).map((node) => card(node.name, html`
         ${node.duty === "full" ? nothing : moveProgress(node, before.get(node.name) ?? 0)}
         ${facts([
           ["Shard leaders", count(node.shards_led)],
@@ -95,8 +94,7 @@ export function cluster(context) {
           ? html`<div class="tools">${(node.duty === "full" ? /** @type {const} */ (["drain", "replace", "remove"]) : /** @type {const} */ (["undrain", "remove"])).map((change) => html`<button class=${change === "remove" ? "danger" : ""} @click=${() => confirmAction(node, change)}>${ACTIONS[change][0]} …</button>`)}</div>`
           : nothing}
       `, { tools: nodeState(node, list), kind: "node" }))}</div>`)}
-      ${card("Shards", loaded(shards, (/** @type {Shard[]} */ list) => grid(list, Array.isArray(nodes) ? nodes : [])), { note: "each shard is a Raft group that stores many queues" })}
-      <p class="legend"><span class="replica leader"></span> leader <span class="replica"></span> follower <span class="replica behind"></span> lagging <span class="replica gone"></span> unreachable</p>
+      ${loaded(shards, (/** @type {Shard[]} */ list) => html`${movesCard(list)}${shardsCard(list, Array.isArray(nodes) ? nodes : [], context)}`)}
     `,
   };
 }
@@ -112,28 +110,9 @@ function summary(shards, nodes) {
   return state("good", "All shards have a leader");
 }
 
-/** The replica table, with a row for each shard and a column for each node.
- * @param {Shard[]} shards
- * @param {any[]} nodes */
-function grid(shards, nodes) {
-  if (shards.length === 0) return empty("No shards");
-  const names = [...new Set([...nodes.map(({ name }) => name), ...shards.flatMap(({ members }) => members)])];
-  const isDown = (/** @type {string} */ name) => nodes.some((node) => node.name === name && !node.running);
-  return html`<div class="table" tabindex="0" role="region" aria-label="shards">
-    <table class="shards">
-      <thead><tr><th scope="col">Shard</th>${names.map((name) => html`<th scope="col">${name}</th>`)}<th scope="col" class="number wide">Term</th></tr></thead>
-      <tbody>
-        ${shards.map((shard) => html`<tr>
-          <th scope="row">${shard.name} ${shard.settled ? nothing : badge("moving")}</th>
-          ${names.map((name) => {
-            if (!shard.members.includes(name)) return html`<td></td>`;
-            const lag = shard.lag[name] ?? 0;
-            const [kind, label] = isDown(name) ? ["gone", "unreachable"] : shard.leader === name ? ["leader", "leader"] : shard.leader === null ? ["behind", "no leader"] : lag > LAG_THRESHOLD ? ["behind", `${count(lag)} entries behind`] : ["", "follower"];
-            return html`<td><span class="replica ${kind}" role="img" aria-label=${label} title=${label}></span>${lag > LAG_THRESHOLD ? html`<small>${count(lag)}</small>` : nothing}</td>`;
-          })}
-          <td class="number wide">${count(shard.term)}</td>
-        </tr>`)}
-      </tbody>
-    </table>
-  </div>`;
+/** @param {any} redundancy the response to `/warren/redundancy` */
+function tolerance(redundancy) {
+  if (!redundancy?.limited_by) return nothing;
+  const { tolerated_failures: failures, text } = redundancy;
+  return state(failures === null ? "bad" : failures === 0 ? "warn" : "good", text);
 }

@@ -154,7 +154,7 @@ export function queue(context) {
     view: ([queue, ...others]) => html`
       ${head(name, {
         above: html`<a href=${href(["queues"])}>Queues</a> in ${vhost} · <a href=${href(["timeline"], { vhost, queue: name })}>Recent events</a>`,
-        note: queue?.name ? html`${badge(queue.type)} ${features({ ...queue, dead_letters: false, policy_conflict: null })} ${members(queue)}` : nothing,
+        note: queue?.name ? html`${badge(queue.type)} ${features({ ...queue, dead_letters: false, policy_conflict: null })} ${members(queue)}${queue.shard ? html`, in <a href=${href(["queues"], { shard: queue.shard })}>shard ${queue.shard}</a>` : nothing}` : nothing,
         tools: isAbsent(queue) ? nothing : html`<button data-write="publish" @click=${() => publishDialog(context, vhost, "", name)}>Publish message …</button>${alterButton(context, queue)}${pauseButton(queue)}<button data-write="read" @click=${() => purge(historyTtl(queue))}>Purge …</button><button data-write="configure" class="danger" @click=${() => remove(historyTtl(queue))}>Delete …</button>`,
       })}
       ${undo.view()}

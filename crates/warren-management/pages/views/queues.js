@@ -74,6 +74,7 @@ const COLUMNS = [
   { key: "consumers", label: "Consumers", number: true, wide: true, sort: "consumers", cell: (queue) => count(queue.consumers) },
   { key: "bytes", label: "Message bytes", number: true, wide: true, hidden: true, sort: "message_bytes", cell: (queue) => bytes(queue.message_bytes) },
   { key: "leader", label: "Leader", wide: true, hidden: true, cell: (queue) => queue.leader ?? "–" },
+  { key: "shard", label: "Shard", number: true, wide: true, cell: (queue) => queue.shard ?? "–" },
 ];
 
 /** The key of a row. Names may contain any separator, so the pair is encoded as JSON.
@@ -188,6 +189,7 @@ export function queues(context) {
               </select>`
             : nothing}
           ${FILTERS.map(([name, label]) => html`<button class="chip" aria-pressed=${only.includes(name)} @click=${() => toggleFilter(name)}>${label}</button>`)}
+          ${params().get("shard") ? html`<button class="chip" aria-pressed="true" @click=${() => context.set({ shard: "", page: "" })}>Shard ${params().get("shard")}</button>` : nothing}
           ${chooser}
         </div>
         ${selected.size > 0
