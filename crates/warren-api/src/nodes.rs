@@ -256,6 +256,22 @@ objects! {
         pub count: u32,
     }
 
+    /// A request for another number of replicas.
+    pub struct ReplicaCount {
+        /// The number of replicas that every shard should have, from 1 to 9.
+        pub count: u32,
+    }
+
+    /// A change of the number of replicas that a queue asks for. It has exactly one of these fields.
+    pub struct QueueReplicasRequest {
+        /// The queue asks for at least this many.
+        pub count?: u32,
+        /// The queue asks for one more, which this node gets if the placement allows.
+        pub add?: String,
+        /// The queue asks for one fewer, which this node gives up if the placement allows.
+        pub remove?: String,
+    }
+
     /// Login counters for one protocol, or for one protocol, address and user.
     pub struct AuthAttempts {
         /// The protocol.

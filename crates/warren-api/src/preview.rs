@@ -18,6 +18,12 @@ objects! {
         pub selected: Vec<String>,
         /// For messages, which have no names: the words that follow `selected_count`, such as `messages to move`.
         pub selected_description?: String,
+        /// For a change of the number of replicas: sentences about the moves and their result.
+        pub steps?: Vec<String>,
+        /// For a change of the cluster's number of replicas: the estimated size of the new replicas, in bytes.
+        pub bytes_copied?: u64,
+        /// For a change of the cluster's number of replicas: the number of node failures that it then tolerates.
+        pub tolerated_failures?: u64,
         /// Sentences about what the change replaces.
         pub overwrites: Vec<String>,
         /// Sentences about the messages, access or redundancy that the change removes. `warnings` repeats them.

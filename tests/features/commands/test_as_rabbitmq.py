@@ -273,7 +273,7 @@ def test_what_has_no_meaning_here_says_what_to_do_instead(run):
         ("rabbitmqctl eval 'rabbit:status().'", "HTTP API"),
         ("rabbitmqctl deactivate_free_disk_space_monitoring", "set_disk_free_limit 0"),
         ("rabbitmq-diagnostics observer", "warren top"),
-        ("rabbitmq-queues add_member q n2", "warren nodes"),
+        ("rabbitmq-queues transfer_leadership q n2", "warren nodes"),
     ]:
         done = run(line)
         assert (done.status, done.out) == (69, "") and words in done.err, (line, done)

@@ -88,8 +88,8 @@ async fn sizes(broker: &Broker, shards: Vec<ShardId>) -> Option<HashMap<ShardId,
 }
 
 /// Returns the number of copies that a shard should have, as far as there are nodes.
-fn wanted_copies(catalogue: &Catalogue, _shard: ShardId) -> usize {
-    let copies = catalogue.cluster().map_or(1, |cluster| cluster.replication);
+fn wanted_copies(catalogue: &Catalogue, shard: ShardId) -> usize {
+    let copies = catalogue.shard_copies(shard);
     catalogue.nodes().filter(|node| node.duty != Duty::Leaving).take(copies as usize).count()
 }
 

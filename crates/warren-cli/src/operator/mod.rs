@@ -31,6 +31,7 @@ pub(crate) mod preview;
 mod queue_target;
 mod queues;
 mod readable;
+pub(crate) mod replicas;
 mod restore;
 mod scheduled;
 mod settings;

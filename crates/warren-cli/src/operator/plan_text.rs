@@ -17,6 +17,7 @@ pub(super) fn render(preview: &Preview) -> String {
     } else if preview.selected_count > 0 {
         lines.push(format!("{} selected", preview.selected_count));
     }
+    lines.extend(preview.steps.iter().flatten().cloned());
     let has_selection = !lines.is_empty();
     lines.extend(overwrite_lines(preview));
     lines.extend(preview.groups.iter().flat_map(group_lines));

@@ -7,6 +7,7 @@ use serde_json::json;
 use warren_api::Shard;
 
 use super::api::{Failure, WriteMethod};
+use super::replicas::{Replicas, replicas};
 use super::status::shards_table;
 use super::{Connection, pluralize};
 
@@ -33,6 +34,11 @@ enum Shards {
     ///
     /// New queues are placed on the new shards, and existing queues stay where they are. Shards cannot be removed.
     Grow(Grow),
+    /// Change the number of replicas of every shard, while clients run.
+    ///
+    /// It shows its plan first: the moves, their size, and the node failures that the cluster then tolerates. With the
+    /// present number, it approves the queues' requests for more replicas that predate the upgrade to 0.5.0.
+    Replicas(Replicas),
 }
 
 #[derive(Debug, Args)]
@@ -52,6 +58,7 @@ pub(crate) fn shards(arguments: &ShardsArguments) -> Result<(), Failure> {
         None => list(&arguments.connection),
         Some(Shards::List(connection)) => list(connection),
         Some(Shards::Grow(arguments)) => grow(arguments),
+        Some(Shards::Replicas(arguments)) => replicas(arguments),
     }
 }
 

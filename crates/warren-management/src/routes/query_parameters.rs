@@ -268,6 +268,8 @@ const PRUNE_PATTERN: QueryParameter =
 
 pub(super) const ALTER_QUEUE: &[QueryParameter] = &[FORCE];
 
+pub(super) const FORCE_FEWER_REPLICAS: &[QueryParameter] = &[FORCE];
+
 pub(super) const DIFF_VHOST: &[QueryParameter] = &[PRUNE, PRUNE_PATTERN, SKIP_DANGLING];
 
 pub(super) const APPLY: &[QueryParameter] = &[FORCE, ONLY_COMPARE, SKIP_DANGLING];

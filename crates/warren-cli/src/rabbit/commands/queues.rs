@@ -71,6 +71,17 @@ const fn unsupported(name: &'static str, tools: &'static [Tool], usage: &'static
         .action(Action::Unsupported(NO_MANUAL_PLACEMENT))
 }
 
+const fn adding(name: &'static str, tools: &'static [Tool], usage: &'static str) -> Command {
+    let about = "Gives a queue one more replica, on this node if the placement allows";
+    Command { about, action: Action::OnNode(replicas::add_member), ..no_op(name, tools, usage, 2) }
+}
+
+const fn removing(name: &'static str, tools: &'static [Tool], usage: &'static str) -> Command {
+    let about =
+        "Lowers a queue's number of replicas by one; its shard drops the replica after the repair delay";
+    Command { about, action: Action::OnNode(replicas::delete_member), ..no_op(name, tools, usage, 2) }
+}
+
 pub(crate) const COMMANDS: &[Command] = &[
     Command::new("quorum_status", &[Tool::Queues, Tool::Diagnostics])
         .about("Shows the replicas of a queue")
@@ -134,7 +145,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         )
     },
     Command {
-        about: "Checks that all queues have at least this many replicas",
+        about: "Gives quorum queues at least this many replicas",
         action: Action::OnNode(replicas::grow_to_count),
         ..no_op(
             "grow_to_count",
@@ -158,11 +169,11 @@ pub(crate) const COMMANDS: &[Command] = &[
         ),
         ..no_op("restart_stream", STREAMS, "[--vhost <vhost>] <stream> [--preferred-leader-node <node>]", 1)
     },
-    unsupported("add_member", QUEUES, "[--vhost <vhost>] <queue> <node> [--membership <promotable|voter>]"),
-    unsupported("delete_member", QUEUES, "[--vhost <vhost>] <queue> <node>"),
+    adding("add_member", QUEUES, "[--vhost <vhost>] <queue> <node> [--membership <promotable|voter>]"),
+    removing("delete_member", QUEUES, "[--vhost <vhost>] <queue> <node>"),
     unsupported("transfer_leadership", QUEUES_AND_STREAMS, "[--vhost <vhost>] <queue> <node>"),
-    unsupported("add_replica", STREAMS, "[--vhost <vhost>] <stream> <node>"),
-    unsupported("delete_replica", STREAMS, "[--vhost <vhost>] <stream> <node>"),
+    adding("add_replica", STREAMS, "[--vhost <vhost>] <stream> <node>"),
+    removing("delete_replica", STREAMS, "[--vhost <vhost>] <stream> <node>"),
 ];
 
 fn queue_not_found(line: &CommandLine) -> CommandError {

@@ -2,6 +2,7 @@
 //! resource's own handler.
 
 mod access;
+mod copies;
 mod links;
 mod nodes;
 mod routes;

@@ -175,6 +175,10 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Add shards until the cluster has the given number
     PUT "/api/warren/shards" [Administrator] Json(ShardCount) Audited -> NoContent
         => call!(|api| api.put_shard_count().await);
+    /// Set the number of replicas that every shard should have, and approve requests for replicas that predate the upgrade
+    #[planned]
+    PUT "/api/warren/shards/replicas" [Administrator] Json(ReplicaCount) Audited ?FORCE_FEWER_REPLICAS -> NoContent
+        => call!(|api| api.put_replica_count().await);
     /// Change the log level or the alarm thresholds of the node that receives the request, until it restarts
     PUT "/api/warren/nodes/{node}/settings" [Administrator] Json(NodeSettings) Operational -> NoContent
         => call!(|api, node| api.put_node_settings(node));

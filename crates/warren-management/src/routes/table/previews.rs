@@ -11,6 +11,12 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Preview releasing the upgrade hold
     DELETE "/api/warren/preview/upgrade/hold" [Administrator] Ignored Read -> Object(Preview)
         => call!(|api| api.finalize_upgrade().await);
+    /// Preview changing the number of replicas of every shard
+    PUT "/api/warren/preview/shards/replicas" [Administrator] Json(ReplicaCount) Read ?FORCE_FEWER_REPLICAS -> Object(Preview)
+        => call!(|api| api.put_replica_count().await);
+    /// Preview changing the number of replicas of a queue
+    PUT "/api/warren/preview/queues/{vhost}/{queue}/replicas" [Administrator, Vhost] Json(QueueReplicasRequest) Read
+        -> Object(Preview) => call!(|api, vhost, queue| api.put_queue_replicas(vhost, queue).await);
     /// Preview revoking the admission of a host
     DELETE "/api/warren/preview/admitted-hosts/{host}" [Administrator] Ignored Read -> Object(Preview)
         => call!(|api, host| api.revoke_host(host).await);

@@ -40,6 +40,10 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Purge a queue
     DELETE "/api/queues/{vhost}/{queue}/contents" [Management, Vhost, Purge] Ignored Topology -> NoContent
         => call!(|api, vhost, queue| api.purge_queue(vhost, queue).await);
+    /// Change the number of replicas that a durable queue asks for
+    #[planned]
+    PUT "/api/warren/queues/{vhost}/{queue}/replicas" [Administrator, Vhost] Json(QueueReplicasRequest) Audited -> NoContent
+        => call!(|api, vhost, queue| api.put_queue_replicas(vhost, queue).await);
     /// Synchronize a queue; has no effect
     POST "/api/queues/{vhost}/{queue}/actions" [Management, Vhost] Json(QueueActionRequest) Read -> NoContent
         => call!(|api, vhost, queue| api.queue_action(vhost, queue).await);
