@@ -66,7 +66,9 @@ ACCEPTED = [
         status("PUT /topic-permissions/depot/owner", "guest", 204, 201),
     ),
     entry(
-        "A queue's replicas cannot be changed (405), and its `sync` action succeeds without effect.",
+        "RabbitMQ's routes that change a queue's replicas are refused (405); use "
+        "[a policy or the commands](../changes/replicas.md#more-copies-for-a-queue). "
+        "A queue's `sync` action succeeds without effect.",
         "Replicas belong to shards, which the cluster places and keeps synchronized.",
         status("POST /queues/quorum/depot/quorum/replicas/add", "guest", 204, 405),
         status("POST /queues/depot/new/actions", "owner|planner|guest", "400|401", 204),

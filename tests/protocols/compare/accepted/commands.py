@@ -68,8 +68,13 @@ ACCEPTED = [
         "Each prints a command, metric or file that serves the same purpose.",
     ).notable(),
     unsupported(
-        "add_member delete_member add_replica delete_replica restart_stream transfer_leadership",
-        "Warren places shards, not individual queues.",
+        "restart_stream transfer_leadership", "Warren places shards, not individual queues."
+    ).notable(),
+    entry(
+        "`add_member`, `delete_member`, `add_replica` and `delete_replica` change the "
+        "[number of copies that a queue asks for](../changes/replicas.md#more-copies-for-a-queue), and their "
+        "node is only a preference. A queue never has fewer copies than the cluster's number.",
+        "Replicas belong to shards, which store many queues.",
     ).notable(),
     entry(
         "`shrink` fails on the last node. `reset` and `force_reset` never erase data.",
