@@ -252,6 +252,7 @@ class Lab(Cluster):
         roomy = disk_mb and memory.is_dir() and shutil.disk_usage(memory).free > size * disk_mb << 20
         self.images = memory if roomy else self.directory
         self.nodes = [LabNode(self, number) for number in range(1, size + 1)]
+        self.lost = []
         self.faultdisk = self._build_faultdisk() if disk_mb else None
         self.faketime = faketime.LIBRARY
 
@@ -287,7 +288,7 @@ class Lab(Cluster):
         """Undoes everything, as far as it was made."""
         atexit.unregister(self.close)
         self.destroy()
-        for node in self.nodes:
+        for node in [*self.nodes, *self.lost]:
             if node.loop:
                 run("umount", node.mount, check=False)
                 run("losetup", "-d", node.loop, check=False)
@@ -297,6 +298,13 @@ class Lab(Cluster):
                 node.image.unlink()
         run("nft", "delete", "table", "bridge", self.table, check=False)
         run("ip", "link", "del", self.bridge, check=False)
+
+    def lose(self, node):
+        """Kills a node and deletes its data. It is no longer one of `nodes`, so it is never started again."""
+        self.nodes.remove(node)
+        self.lost.append(node)
+        node.kill()
+        node.wipe()
 
     def others(self, *some):
         return [node for node in self.nodes if node not in some]

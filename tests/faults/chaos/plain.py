@@ -1,6 +1,7 @@
 """Scenarios with the plain clients of `kit.plain`, which run beside the usual clients."""
 
 import contextlib
+import functools
 import itertools
 from collections.abc import Iterator
 
@@ -23,8 +24,8 @@ def maintenance(world: World) -> None:
     for number, kind in enumerate(itertools.cycle(kinds)):
         if number >= len(kinds) and not world.goes_on:
             return
-        target = world.random.choice(world.lab.nodes) if number else _metadata_leader(world)
-        with _round(world, kind, target, Impact.RESTART if kind == RESTART else Impact.NONE) as clients:
+        target = world.random.choice(world.lab.nodes) if number else metadata_leader(world)
+        with plain_round(world, kind, target, Impact.RESTART if kind == RESTART else Impact.NONE) as clients:
             if kind == RESTART:
                 _restart(world, clients)
             else:
@@ -34,8 +35,10 @@ def maintenance(world: World) -> None:
 def long_partition(world: World) -> None:
     """The metadata leader is partitioned for longer than every timeout. Its clients still reach it."""
     while True:
-        leader = _metadata_leader(world)
-        with _round(world, "long partition of the metadata leader", leader, Impact.LONG_PARTITION) as clients:
+        leader = metadata_leader(world)
+        with plain_round(
+            world, "long partition of the metadata leader", leader, Impact.LONG_PARTITION
+        ) as clients:
             operations.partition_metadata_leader(
                 leader,
                 world.lab.others(leader)[0],
@@ -59,7 +62,7 @@ def _restart(world: World, clients: Round) -> None:
     operations.wait_for_preferred_leaders(node)
 
 
-def _metadata_leader(world: World) -> Node:
+def metadata_leader(world: World) -> Node:
     operations.wait_for_preferred_leaders(world.lab.nodes[0])
     node: Node = world.lab.node(operations.metadata_leader(world.lab.nodes[0]))
     return node
@@ -73,8 +76,9 @@ def _partition(world: World, node: Node) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _round(world: World, kind: str, target: Node, impact: Impact) -> Iterator[Round]:
-    clients = Round(world.lab.nodes, target, impact, _dial)
+def plain_round(world: World, kind: str, target: Node, impact: Impact) -> Iterator[Round]:
+    """Runs a round of plain clients around an operation or a fault, and records their violations."""
+    clients = Round(list(world.lab.nodes), target, impact, functools.partial(_dial, world))
     clients.start()
     fault = world.fault(kind, [target])
     yield clients
@@ -86,5 +90,7 @@ def _round(world: World, kind: str, target: Node, impact: Impact) -> Iterator[Ro
         world.plain_violations.append(Violation(f"plain {violation.kind}", text))
 
 
-def _dial(node: Node) -> amqp.Client:
+def _dial(world: World, node: Node) -> amqp.Client:
+    # Like a load balancer, this sends the clients of a lost node to another one.
+    node = world.lab.nodes[-1] if node in world.lab.lost else node
     return amqp.Client(node.host, node.address[1], CONNECT_TIMEOUT_S)

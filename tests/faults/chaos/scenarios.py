@@ -10,7 +10,7 @@ from kit import amqp, checker, mqtt_load
 from kit.ledger import History, make_body
 from kit.wait import eventually
 
-from . import damage, degraded, plain, region_loss, sick
+from . import damage, degraded, plain, region_loss, repair, sick
 from .lab import Lab, run
 from .regions import Regions, url
 from .workload import Consumer, Publisher
@@ -684,6 +684,14 @@ ALL = [
     Scenario("disk-full", disk_full, disk_mb=500, rate=20),
     Scenario("slow-follower", slow_follower, disk_mb=700, rate=20),
     Scenario("wiped", wiped),
+    Scenario(
+        "lose-two",
+        repair.lose_two,
+        nodes=5,
+        queues=13,
+        rate=6,
+        options=("--repair-delay-s", str(repair.REPAIR_DELAY_S)),
+    ),
     Scenario("declared-again", declared_again),
     Scenario("clocks", clocks, prepare=with_clocks),
     Scenario("damaged", damaged, sizes=(500, 8000), large=0.02),
