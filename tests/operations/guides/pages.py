@@ -21,13 +21,15 @@ ORDER = (
     "restart", "cannot-connect", "growing-queue", "missing-messages", "blocked-publishers", "logs", "secrets",
     "addresses", "nodes",
 )  # fmt: skip
+# A second tour, on other hosts and under load.
+GROWTH = ("install", "cluster", "replicas")
 # These only read, and show a change after a moment, so a reader would repeat them.
 POLLED = re.compile(
     r"warren (doctor|timeline|status|limits usage|find|browse|history list|(queues|nodes)( -|$))"
     r"|promtool query|journalctl|rabbitmqctl list_|openssl s_client"
 )
 # Even their small numbers differ from run to run.
-VARYING = re.compile(r"warren (doctor|nodes re|backup|queues undelete)")
+VARYING = re.compile(r"warren (doctor|nodes re|shards replicas|backup|queues undelete)")
 
 
 @dataclass
