@@ -12,6 +12,7 @@ from . import (
     operations,
     protocols,
     queues,
+    repair,
     sizing,
     standby,
     streams,
@@ -32,6 +33,7 @@ GROUPS = {
     "message-groups": message_groups.CASES,
     "million-queues": million_queues.CASES,
     "neighbours": neighbours.CASES,
+    "repair": repair.CASES,
     "backlogs": backlogs.CASES,
     # The disk is slower for some time after their writes.
     "streams": streams.CASES,
