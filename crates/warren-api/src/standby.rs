@@ -133,19 +133,25 @@ pub struct UnshippedPage {
     pub next: Option<String>,
 }
 
-/// A message that a former primary may not have shipped. It is also one line of the file that `warren standby rejoin`
-/// writes.
+/// A saved message. It is one line of the files that `warren queues export`, `warren standby export` and
+/// `warren standby rejoin` write.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct UnshippedMessage {
     /// The queue's virtual host.
     pub vhost: String,
     /// The queue or stream that held the message.
     pub queue: String,
+    /// The message's position in that queue. Only the export of a queue has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<u64>,
     /// The exchange that the message was published to.
     pub exchange: String,
     /// The routing key.
     pub routing_key: String,
-    /// The message properties in readable form. A replay ignores them, because JSON loses the types of headers.
+    /// The exact routing key in base64, if it is not UTF-8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub routing_key_base64: Option<String>,
+    /// The message properties in readable form. They are not loaded, because JSON loses the types of headers.
     #[serde(default)]
     pub properties: Table,
     /// The exact AMQP 0-9-1 encoding of the properties, in base64.

@@ -27,7 +27,11 @@ impl RawStdout {
     /// # Errors
     /// Returns an error if the process was started with a closed stdout.
     pub fn open() -> io::Result<Self> {
-        let file = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        Self::of(File::from(io::stdout().as_fd().try_clone_to_owned()?))
+    }
+
+    /// Uses another descriptor in place of stdout, such as a named pipe.
+    pub(crate) fn of(file: File) -> io::Result<Self> {
         let own = file.metadata()?;
         let is_null = std::fs::metadata("/dev/null")
             .is_ok_and(|null| (null.dev(), null.ino()) == (own.dev(), own.ino()));

@@ -15,7 +15,7 @@ use crate::api::{ApiRequest, RouteCall, events, require_primary, tools};
 use crate::audit::{self, Details};
 use crate::auth::{Caller, FULL_ACCESS, Target};
 use crate::error::ApiError;
-use crate::request::body::Object;
+use crate::request::body::{BodyKind, Object};
 use crate::request::{body, query};
 use crate::response::list::ListQuery;
 use crate::response::{render, reply};
@@ -92,7 +92,11 @@ async fn dispatch(
         }
         caller = Some(authenticated);
     }
-    let object = body::read(route.body, body, head.headers.get(header::CONTENT_TYPE)).await?;
+    let object = if route.body == BodyKind::Lines {
+        body::read_lines(management.running()?.as_ref(), body).await?
+    } else {
+        body::read(route.body, body, head.headers.get(header::CONTENT_TYPE)).await?
+    };
     let query = || query::pairs(head.uri.query().unwrap_or_default());
     match (route.handler, caller) {
         (Handler::Api(handler), Some(caller)) => {
@@ -224,6 +228,11 @@ pub(crate) async fn authorize(
                 caller.require_access(admin, Permission::Read, exchange("source")?).await?;
             }
             Requirement::Messages => caller.require_permission(admin, Permission::Read, queue()?).await?,
+            Requirement::Publish => {
+                caller
+                    .require_permission(admin, Permission::Write, Target::exchange(vhost, "amq.default"))
+                    .await?;
+            }
         }
     }
     Ok(())
@@ -315,6 +324,9 @@ fn accepts_json(headers: &HeaderMap) -> bool {
     media_types.peek().is_none()
         || media_types.any(|media_type| {
             let essence = media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-            matches!(essence.as_str(), "" | "*/*" | "*" | "application/*" | "application/json")
+            matches!(
+                essence.as_str(),
+                "" | "*/*" | "*" | "application/*" | "application/json" | reply::JSON_LINES
+            )
         })
 }

@@ -90,6 +90,8 @@ pub(crate) enum Requirement {
     Bind,
     /// Read permission on `{queue}`. Administrators need it too.
     Messages,
+    /// Write permission on the default exchange, as for a publish to `{queue}`. Administrators need it too.
+    Publish,
 }
 
 /// The kind of change that a route makes, which determines whether a successful call is audited. Denied

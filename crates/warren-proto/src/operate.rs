@@ -2,6 +2,7 @@
 //! bodies. The other operator calls are JSON, with the types in `warren_api::calls`.
 
 mod claims;
+mod export;
 pub mod find;
 pub mod history;
 mod messages;
@@ -20,6 +21,7 @@ use crate::generated::operate::operator_request::Request as WireRequest;
 use crate::generated::operate::reply::Reply as WireReply;
 
 pub use self::claims::Claim;
+pub use self::export::{Export, Exported};
 use self::find::{Find, Found};
 use self::history::{HistoryReply, HistoryRequest};
 pub use self::messages::{Browse, Browsed, BrowsedMessage, MessageState};
@@ -86,6 +88,8 @@ pub enum OperatorRequest {
     Browse(Browse),
     /// Search a queue that the node hosts, and its history.
     Find(Find),
+    /// Export a page of a queue that the node hosts.
+    Export(Export),
     /// Get the node's usage of the virtual hosts that limit their publishers.
     Quotas,
     /// Take the responses to `Quotas` that the coordinating node has just collected.
@@ -119,6 +123,8 @@ pub enum Reply {
     Browsed(Browsed),
     /// Response to `Find`.
     Found(Found),
+    /// Response to `Export`.
+    Exported(Exported),
     /// Response to any request about one queue if the node does not host the queue.
     NotServed,
     /// Response to `Quotas`.
@@ -176,6 +182,7 @@ wire_oneof! {
         Adopt { from, record } <=> Adopt(wire::Adopt { from, record }),
         Browse(browse) <=> Browse(browse),
         Find(find) <=> Find(find),
+        Export(export) <=> Export(export),
         Quotas <=> Quotas(_),
         QuotaRound(round) <=> QuotaRound(round),
         Claims(claims) <=> Claims(wire::Claims { claims }),
@@ -192,6 +199,7 @@ wire_oneof! {
         GuardedClaims { has_holder, guards } <=> GuardedClaims(wire::GuardedClaims { has_holder, guards }),
         Browsed(browsed) <=> Browsed(browsed),
         Found(found) <=> Found(found),
+        Exported(page) <=> Exported(page),
         NotServed <=> NotServed(_),
         Quotas(vhosts) <=> Quotas(wire::Quotas { vhosts }),
         Unshipped(batch) <=> Unshipped(batch),

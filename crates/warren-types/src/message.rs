@@ -126,6 +126,9 @@ pub struct SessionPublish {
     /// Whether an operator is moving, copying or replaying the message. A full queue refuses it under any `x-overflow`,
     /// and neither drops nor dead-letters anything for it.
     pub is_move: bool,
+    /// Whether the host must refuse the publish if it has refused the previous one of the session, so that an import
+    /// leaves no gap. Release 0.4.0 ignores it.
+    pub needs_previous: bool,
     /// Whether no consumer may receive the message before it is committed, as in a transaction.
     pub awaits_commit: bool,
     /// Whether the publisher set `mandatory`. Only the home node reads it, to reroute the message.

@@ -66,7 +66,10 @@ impl Cluster {
             matches!(question, OperatorRequest::Unshipped(_))
                 || (matches!(
                     question,
-                    OperatorRequest::Browse(_) | OperatorRequest::Find(_) | OperatorRequest::History(_)
+                    OperatorRequest::Browse(_)
+                        | OperatorRequest::Find(_)
+                        | OperatorRequest::Export(_)
+                        | OperatorRequest::History(_)
                 ) && self.is_read_only())
         };
         let local = &local;

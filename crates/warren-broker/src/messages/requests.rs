@@ -5,6 +5,7 @@ use std::sync::Arc;
 use warren_proto::operate::{OperatorRequest, Reply};
 
 use super::browse::browse;
+use super::export::export;
 use super::find::find;
 use super::history;
 use crate::session::Sessions;
@@ -14,6 +15,7 @@ pub(crate) async fn handle_request(sessions: &Arc<Sessions>, question: OperatorR
     let reply = match question {
         OperatorRequest::Browse(question) => browse(sessions, question).await.map(Reply::Browsed),
         OperatorRequest::Find(request) => Box::pin(find(sessions, request)).await.map(Reply::Found),
+        OperatorRequest::Export(request) => Box::pin(export(sessions, request)).await.map(Reply::Exported),
         OperatorRequest::History(request) => {
             Box::pin(history::handle_request(sessions, request)).await.map(Reply::History)
         }

@@ -35,6 +35,10 @@ pub(super) trait MessageSource: Send + Sync {
     async fn locate(&self, positions: Vec<Position>) -> Option<Vec<Option<Location>>>;
     /// Returns when each of the messages becomes ready, or `None` for those that are not delayed.
     async fn due_times(&self, messages: Vec<StoredMessage>) -> Option<Vec<Option<UnixMillis>>>;
+    /// Waits until [`Self::lanes`] reflects everything that was committed, which a read may already have seen.
+    async fn catch_up(&self) -> Option<()> {
+        Some(())
+    }
 }
 
 /// A handle to a queue that this node serves.
@@ -130,10 +134,14 @@ impl MessageSource for Inspector {
         }
         self.request(|answer| Inspection::DueTimes { queue: self.queue, messages, answer }).await
     }
+
+    async fn catch_up(&self) -> Option<()> {
+        self.request(Inspection::ConfirmLeadership).await
+    }
 }
 
 /// A message found by a scan.
-pub(super) struct ScannedMessage {
+pub(crate) struct ScannedMessage {
     pub(super) number: u64,
     /// When the message is due, if it is scheduled.
     pub(super) due_at: Option<UnixMillis>,
@@ -143,7 +151,7 @@ pub(super) struct ScannedMessage {
 
 impl ScannedMessage {
     /// Describes a message that was read from `lane`.
-    pub(super) fn new(lane: QueueLane, stored: StoredMessage) -> Self {
+    pub(crate) fn new(lane: QueueLane, stored: StoredMessage) -> Self {
         Self {
             number: lane.number(stored.position),
             due_at: lane.due_time(&stored),

@@ -13,7 +13,7 @@ use warren_message::scheduling::{DELIVERY_TIME, delivery_time};
 use warren_message::{Lineage, restore_dead_lettered, with_header};
 use warren_proto::shard::StoredMessage;
 use warren_types::history::{Cause, RemovalReason};
-use warren_types::{AMQPValue, Message, QueueHost, QueueId, SessionPublish, ShortStr};
+use warren_types::{AMQPValue, Message, QueueHost, QueueId, SessionPublish, ShortStr, UnixMillis};
 
 use super::scan::{ScannedMessage, WorkLimit};
 use super::selector::Selector;
@@ -35,7 +35,7 @@ const BATCH_MESSAGES: u32 = 256;
 /// and stay in the source queue.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long one batch waits for the usage of a virtual host with `max-bytes` to be measured.
-const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Moves messages. The move completes even if the caller stops waiting.
 pub(crate) async fn move_messages(
@@ -50,7 +50,11 @@ pub(crate) async fn move_messages(
 /// it instead, and the caller's next request gets the error.
 pub(crate) fn limit_error(moved: &Moved) -> Option<String> {
     let max = moved.reached_max_bytes.filter(|_| moved.moved == 0)?;
-    Some(format!("the next message would exceed vhost limit max-bytes ({max})"))
+    Some(exceeds_max_bytes(max))
+}
+
+pub(crate) fn exceeds_max_bytes(max: u64) -> String {
+    format!("the next message would exceed vhost limit max-bytes ({max})")
 }
 
 /// Moves as many of the requested messages as the work limit allows. Returns `None` if this node does not
@@ -225,13 +229,24 @@ fn growth_bytes(publishes: &Publishes, moving: &Move) -> u64 {
     sizes.skip(usize::from(!moving.copy)).sum::<usize>() as u64
 }
 
-/// Gives a message from a delayed exchange a delivery time, because its `x-delay` does not act again.
+/// Returns a scanned message after [`set_due_time`].
 pub(super) fn keep_due_time(ScannedMessage { mut stored, due_at, .. }: ScannedMessage) -> StoredMessage {
-    if let Some(due_at) = due_at.filter(|due_at| delivery_time(&stored.message) != Some(*due_at)) {
-        let time = AMQPValue::LongLongInt(i64::try_from(due_at.0).unwrap_or(i64::MAX));
-        stored.message.properties = with_header(&stored.message.properties, DELIVERY_TIME, Some(&time));
-    }
+    set_due_time(&mut stored.message, due_at);
     stored
+}
+
+/// Gives a message from a delayed exchange a delivery time, because its `x-delay` does not act again.
+pub(crate) fn set_due_time(message: &mut Message, due_at: Option<UnixMillis>) {
+    if let Some(due_at) = due_at.filter(|due_at| delivery_time(message) != Some(*due_at)) {
+        let time = AMQPValue::LongLongInt(i64::try_from(due_at.0).unwrap_or(i64::MAX));
+        message.properties = with_header(&message.properties, DELIVERY_TIME, Some(&time));
+    }
+}
+
+/// Returns a random deduplication round, so that a queue that has seen a message before does not drop its copy as a
+/// duplicate. Dead-letter rounds are small numbers, so setting the top bit avoids collisions.
+pub(crate) fn random_round() -> u32 {
+    u32::try_from(random_u64() >> 33).unwrap_or_default() | 1 << 31
 }
 
 /// Builds the publishes for one message. Returns an empty list if the message is unroutable.
@@ -284,10 +299,7 @@ fn route(cluster: &Cluster, vhost: &str, to: &MoveTo, mut message: Message) -> P
             .into_iter()
             .collect(),
     };
-    // Set a random deduplication round, so that a queue that has seen the message before does not drop
-    // the copy as a duplicate. Dead-letter rounds are small numbers, so setting the top bit avoids
-    // collisions.
-    let round = u32::try_from(random_u64() >> 33).unwrap_or_default() | 1 << 31;
+    let round = random_round();
     for (_, publish) in &mut publishes {
         (publish.round, publish.is_move) = (round, true);
         publish.is_redrive = origin_id.is_some_and(|origin| publish.queues == [origin]);

@@ -31,7 +31,7 @@ pub use warren_catalogue::{
 };
 pub use warren_message::to_table as properties_table;
 pub use warren_proto::catalogue::{AlterQueue, OldDeclaration, Subject};
-pub use warren_proto::operate::UnshippedMessage;
+pub use warren_proto::operate::{Export, Exported, UnshippedMessage};
 pub use warren_proto::session::{Detail, QueueCounters};
 pub use warren_proto::stream::{
     Activity as StreamActivity, ActivityRequest as StreamFilter, Consumer as StreamConsumerInfo,
@@ -72,7 +72,7 @@ pub use self::preview::{
     SettingChange, SettingSource, SettingValue, SkipCause, SourcedValue, UnappliedPolicy, binding_command,
     exchange_command, queue_command,
 };
-pub use self::replay::ReplayMessage;
+pub use self::replay::{Imported, ReplayMessage, describe_exported};
 pub use self::settings::{
     LOG_FORMAT, LogFormats, ParameterRecord, TopicPermissionRecord, UPGRADE_HOLD, UserLimits, VhostLimits,
     VhostMetadata,
@@ -84,6 +84,7 @@ pub use crate::client::streams::super_streams::SuperStreamError;
 pub use crate::context::FindingReporter;
 pub use crate::context::memory_account::MemoryHolder;
 pub use crate::messages::history::Purge;
+pub use crate::messages::saved::readable_body;
 pub use crate::standby::unshipped::UnshippedPage;
 pub use crate::timeline::Timeline;
 

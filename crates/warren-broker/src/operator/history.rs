@@ -332,7 +332,7 @@ impl Operator {
     }
 
     /// Publishing needs the tag `impersonator`, but an administrator can grant themselves that.
-    fn may_replay_any_user_id(&self, user: &Principal) -> bool {
+    pub(super) fn may_replay_any_user_id(&self, user: &Principal) -> bool {
         let catalogue = self.broker.catalogue().read();
         let stored = catalogue.user(user.name()).filter(|_| user.is_internal());
         let tags = stored.map_or_else(|| user.tags(), |stored| stored.tags.to_vec());

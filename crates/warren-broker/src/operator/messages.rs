@@ -32,12 +32,7 @@ impl Operator {
         look: Browse,
     ) -> BoxFuture<'a, Result<Browsed, AdminError>> {
         Box::pin(async move {
-            let spec = self.find(vhost, queue)?;
-            check_not_locked(&spec)?;
-            check_not_internal(vhost, queue)?;
-            if !self.broker.is_read_only() {
-                self.broker.check_admitting()?;
-            }
+            let spec = self.find_readable(vhost, queue)?;
             match self
                 .broker
                 .ask_server(&spec, OperatorRequest::Browse(Browse { queue: spec.id, ..look }))
@@ -192,6 +187,17 @@ impl Operator {
 }
 
 impl Operator {
+    /// Finds a queue whose messages can be read, which a held or fenced cluster also allows.
+    pub(super) fn find_readable(&self, vhost: &str, queue: &str) -> Result<Arc<QueueSpec>, AdminError> {
+        let spec = self.find(vhost, queue)?;
+        check_not_locked(&spec)?;
+        check_not_internal(vhost, queue)?;
+        if !self.broker.is_read_only() {
+            self.broker.check_admitting()?;
+        }
+        Ok(spec)
+    }
+
     /// Checks that the user may publish to the destination of a move. A local operator, for whom `user` is
     /// `None`, needs no permission.
     async fn check_destination(

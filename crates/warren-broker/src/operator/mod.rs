@@ -26,6 +26,8 @@ pub(crate) mod node_requests;
 mod passwords;
 mod plans;
 mod preview;
+mod queue_export;
+mod queue_import;
 mod reader;
 pub(crate) mod readiness;
 mod replay;

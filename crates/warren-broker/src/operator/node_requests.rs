@@ -68,9 +68,10 @@ pub(crate) async fn handle_request(broker: &Broker, question: OperatorRequest) -
             ClaimResponses { has_holder, guards, .. } => Reply::GuardedClaims { has_holder, guards },
         },
         OperatorRequest::Unshipped(cursor) => crate::standby::unshipped::handle_request(broker, cursor).await,
-        OperatorRequest::Browse(_) | OperatorRequest::Find(_) | OperatorRequest::History(_) => {
-            requests::handle_request(&broker.sessions, question).await
-        }
+        OperatorRequest::Browse(_)
+        | OperatorRequest::Find(_)
+        | OperatorRequest::Export(_)
+        | OperatorRequest::History(_) => requests::handle_request(&broker.sessions, question).await,
     }
 }
 

@@ -11,7 +11,7 @@ use futures_util::future::{BoxFuture, join_all};
 use warren_catalogue::is_stream;
 use warren_message::amqp10::Sections;
 use warren_types::chunk::{Chunk, chunk_message};
-use warren_types::{Message, MessageFormat, QueueSpec, SessionPublish, ShortStr};
+use warren_types::{Message, MessageFormat, QueueSpec, SessionPublish, ShortStr, UnixMillis};
 
 use super::Operator;
 use super::admin::ReplayMessage;
@@ -19,16 +19,17 @@ use super::clients::{check_not_locked, checked_size};
 use super::replay_producers::{SavedRange, StoredEntries};
 use crate::clock;
 use crate::connections::registry::Outcome;
+use crate::messages::transfer::set_due_time;
 use crate::publishing::publisher::InternalPublisher;
 use crate::queues::internal::check_not_internal;
 
 /// How long to wait for the confirms of one request. It covers a leader election.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_secs(20);
 const UNCONFIRMED: &str = "timed out waiting for a confirm; the message may still be stored";
 const QUEUE_MISSING: &str = "the queue does not exist";
 /// A position has 48 bits, and the store counts on from it.
 const OFFSET_MAX: u64 = 1 << 48;
-const MALFORMED: &str = "the original message is malformed";
+pub(super) const MALFORMED: &str = "the original message is malformed";
 
 /// Appends saved messages to their queues. The caller must have checked that the user is an administrator.
 impl Operator {
@@ -79,13 +80,7 @@ impl Operator {
             let outcomes =
                 InternalPublisher::new(&self.broker.sessions).publish(publishes, CONFIRM_TIMEOUT).await;
             for (index, outcome) in indexes.into_iter().zip(outcomes) {
-                let reason = match outcome {
-                    Some(Outcome::Stored) => continue,
-                    Some(Outcome::Refused) => "the queue rejected the message; check its length limits",
-                    Some(Outcome::QueueGone) => QUEUE_MISSING,
-                    None => UNCONFIRMED,
-                };
-                failed.push((index, reason.to_owned()));
+                failed.extend(failure_reason(outcome).map(|reason| (index, reason.to_owned())));
             }
             failed.sort();
             failed
@@ -96,24 +91,41 @@ impl Operator {
 impl Operator {
     /// Checks a saved message and its queue, and builds the publish.
     fn prepare_replay(&self, saved: ReplayMessage) -> Result<(Arc<QueueSpec>, SessionPublish), String> {
-        let ReplayMessage { vhost, queue, mut message, due_at, .. } = saved;
+        let ReplayMessage { vhost, queue, message, due_at, .. } = saved;
         self.broker.check_admitting().map_err(|error| error.text)?;
         let spec = self.find(&vhost, &queue).map_err(|_| QUEUE_MISSING)?;
         check_not_locked(&spec).map_err(|error| error.to_string())?;
         check_not_internal(&vhost, &queue).map_err(|error| error.to_string())?;
+        let publish = self.prepare_saved(&spec, message, due_at)?;
+        Ok((spec, publish))
+    }
+
+    /// Checks a saved message, and builds the publish that appends it to a queue.
+    pub(super) fn prepare_saved(
+        &self,
+        spec: &QueueSpec,
+        mut message: Message,
+        due_at: Option<UnixMillis>,
+    ) -> Result<SessionPublish, String> {
         warren_message::check(&message.properties).map_err(|_| "the message's properties are malformed")?;
         warren_message::Lineage::remove_forged(&mut message.properties);
+        set_due_time(&mut message, due_at.filter(|due| *due > clock::now()));
         message.body = checked_size(&self.broker, message.body).map_err(|error| error.to_string())?;
-        let message = check_format(&spec, message)?;
+        let message = check_format(spec, message)?;
         if self.broker.alarms.blocks(spec.host) {
             return Err("publishers are blocked by an alarm".to_owned());
         }
-        let delay_ms = due_at.map_or(0, |due| due.0.saturating_sub(clock::now().0));
-        let delay_ms = u32::try_from(delay_ms).unwrap_or(u32::MAX);
-        let queues = vec![spec.id];
-        let publish =
-            SessionPublish { queues, message, delay_ms, is_move: true, ..SessionPublish::default() };
-        Ok((spec, publish))
+        Ok(SessionPublish { queues: vec![spec.id], message, is_move: true, ..SessionPublish::default() })
+    }
+}
+
+/// Returns why a message may not be stored, or `None` if it is.
+pub(super) fn failure_reason(outcome: Option<Outcome>) -> Option<&'static str> {
+    match outcome {
+        Some(Outcome::Stored) => None,
+        Some(Outcome::Refused) => Some("the queue rejected the message; check its length limits"),
+        Some(Outcome::QueueGone) => Some(QUEUE_MISSING),
+        None => Some(UNCONFIRMED),
     }
 }
 
@@ -128,19 +140,24 @@ fn check_format(spec: &QueueSpec, message: Message) -> Result<Message, String> {
         MessageFormat::CHUNK if !is_stream(&spec.arguments) => Err("the queue is not a stream".to_owned()),
         MessageFormat::CHUNK if is_rest_of_batch(&message) => Ok(message),
         MessageFormat::CHUNK => {
-            let chunk = Chunk::of(&message).filter(|chunk| chunk.entries == 1).ok_or(MALFORMED)?;
-            // Names that are not UTF-8 are reserved for the broker. Rebuilding the chunk recomputes its trailer.
-            let producer = str::from_utf8(chunk.producer).unwrap_or_default();
-            let body = chunk.split(producer.as_bytes()).next();
-            let body = body.filter(|body| Chunk::parse(body).is_some_and(|rebuilt| rebuilt.crc == chunk.crc));
-            Ok(chunk_message(ShortStr::try_from(&*spec.name).unwrap_or_default(), body.ok_or(MALFORMED)?))
+            // Names that are not UTF-8 are reserved for the broker.
+            let producer = Chunk::of(&message).and_then(|chunk| str::from_utf8(chunk.producer).ok());
+            rebuild_chunk(spec, &message, producer.unwrap_or_default())
         }
         MessageFormat(format) => Err(format!("unknown message format {format}")),
     }
 }
 
+/// Rebuilds a chunk of one entry for a stream, which recomputes its trailer.
+pub(super) fn rebuild_chunk(spec: &QueueSpec, message: &Message, producer: &str) -> Result<Message, String> {
+    let chunk = Chunk::of(message).filter(|chunk| chunk.entries == 1).ok_or(MALFORMED)?;
+    let body = chunk.split(producer.as_bytes()).next();
+    let body = body.filter(|body| Chunk::parse(body).is_some_and(|rebuilt| rebuilt.crc == chunk.crc));
+    Ok(chunk_message(ShortStr::try_from(&*spec.name).unwrap_or_default(), body.ok_or(MALFORMED)?))
+}
+
 /// Returns whether the message is in a batch that is replayed whole with its first message.
-fn is_rest_of_batch(message: &Message) -> bool {
+pub(super) fn is_rest_of_batch(message: &Message) -> bool {
     message.format == MessageFormat::CHUNK && message.body.is_empty()
 }
 

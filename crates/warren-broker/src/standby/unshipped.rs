@@ -4,31 +4,22 @@
 //!
 //! When in doubt, a message is included: replaying a duplicate is better than losing it.
 
-use bytes::Bytes;
 use warren_catalogue::is_internal;
-use warren_message::chunk::split_chunk;
-use warren_proto::operate::{
-    BrowsedMessage, MessageState, OperatorRequest, Reply, UnshippedBatch, UnshippedCursor, UnshippedMessage,
-};
-use warren_proto::shard::{StoredMessage, holds_messages};
+use warren_proto::operate::{OperatorRequest, Reply, UnshippedBatch, UnshippedCursor, UnshippedMessage};
+use warren_proto::shard::holds_messages;
 use warren_proto::standby::{Divergence, Role};
 use warren_queue::QueueLane;
 use warren_raft::blocking;
 use warren_store::{Replica, StoreError};
-use warren_types::chunk::Chunk;
-use warren_types::{
-    AmqpError, GroupId, Message, MessageFormat, Position, QueueHost, QueueId, ReplyCode, ShardId, UnixMillis,
-};
+use warren_types::{AmqpError, GroupId, Position, QueueHost, QueueId, ReplyCode, ShardId, UnixMillis};
 
 use super::reverts;
 use super::state::StandbyNode;
 use crate::cluster::Cluster;
 use crate::cluster::requests::AdminError;
+use crate::messages::saved::{MESSAGE_OVERHEAD_BYTES, PAGE_BYTES, both_forms, split_entries, stored_form};
+use crate::messages::scan::ScannedMessage;
 
-/// The size at which a page ends.
-const PAGE_BYTES: usize = 4 << 20;
-/// What a message adds to a page besides its content, which also bounds the number of small messages.
-const MESSAGE_OVERHEAD_BYTES: usize = 256;
 /// The maximum number of reads and skipped lanes for one page, which keeps a request well within its timeout.
 const PAGE_STEPS_MAX: usize = 20_000;
 const READ_MESSAGES_MAX: usize = 2048;
@@ -162,7 +153,7 @@ impl Reader {
                         continue;
                     }
                     after = Position(entry.position.0 + u64::from(entry.message.records()) - 1);
-                    for (message, original) in describe(lane, entry) {
+                    for (message, original) in both_forms(stored_form(ScannedMessage::new(lane, entry))) {
                         bytes += message.message.size() + vhost.len() + queue.len() + MESSAGE_OVERHEAD_BYTES;
                         bytes += original.as_ref().map_or(0, |original| original.message.size());
                         let (vhost, queue) = (vhost.clone(), queue.clone());
@@ -205,46 +196,6 @@ impl Reader {
         }
         Ok(first.map(|first| Position(first.0.saturating_sub(1))))
     }
-}
-
-/// Splits a chunk into chunks of one entry each. Any other message stays as it is.
-fn split_entries(stored: StoredMessage) -> Vec<StoredMessage> {
-    let Some(chunk) = Chunk::of(&stored.message) else { return vec![stored] };
-    let mut next = stored.position;
-    let entries = chunk.split(chunk.producer).map(|body| {
-        let (position, message) = (next, Message { body, ..stored.message.clone() });
-        next.0 += u64::from(message.records());
-        StoredMessage { position, delivery_count: 0, time: stored.time, message }
-    });
-    entries.collect()
-}
-
-/// Returns the readable and the original form of each message in an entry.
-fn describe(lane: QueueLane, mut stored: StoredMessage) -> Vec<(BrowsedMessage, Option<BrowsedMessage>)> {
-    let due_at = lane.due_time(&stored);
-    warren_message::take_earlier_failures(&mut stored.message.properties);
-    let browsed = |index: u32, message: Message| BrowsedMessage {
-        number: lane.number(Position(stored.position.0 + u64::from(index))),
-        state: if due_at.is_some() { MessageState::Delayed } else { MessageState::Ready },
-        redelivered: stored.delivery_count > 0,
-        body_bytes: message.body.len() as u64,
-        message,
-        due_at,
-    };
-    let mut records = split_chunk(&stored.message, 0, usize::MAX);
-    // A batch that cannot be unpacked is saved too.
-    if records.is_empty() {
-        records.push((0, stored.message.clone()));
-    }
-    let described = records.into_iter().map(|(index, mut message)| {
-        warren_message::amqp10::to_amqp_091(&mut message);
-        let original = (stored.message.format != MessageFormat::AMQP_091).then(|| {
-            let body = if index == 0 { stored.message.body.clone() } else { Bytes::new() };
-            browsed(index, Message { body, ..stored.message.clone() })
-        });
-        (browsed(index, message), original)
-    });
-    described.collect()
 }
 
 fn start_of(shard: u32, ignores_cut: bool) -> UnshippedCursor {

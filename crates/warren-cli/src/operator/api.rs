@@ -22,6 +22,8 @@ use super::socket::Socket;
 
 /// Maximum size of a response, enough for a list of several hundred thousand queues.
 const RESPONSE_MAX_BYTES: u64 = 512 * 1024 * 1024;
+/// Maximum size of a page of messages. A line can have the largest body twice, in base64.
+const LINES_MAX_BYTES: u64 = 3 * warren_config::MESSAGE_SIZE_MAX_BYTES;
 
 /// Ends the wait for an import whose connection was lost without a reset, while the probes reach another process.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -212,6 +214,21 @@ impl Api {
         decode(self.request(WriteMethod::Post, path, &to_json(request)?)?)
     }
 
+    /// Like [`Self::post`], for bodies that are too large to convert.
+    pub(crate) fn post_bytes(
+        &self,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<Vec<u8>, Failure> {
+        let mut response = self.exchange("POST", path, headers, Some(body))?;
+        if !response.status().is_success() {
+            return self.read_json(response)?.into_body(path).map(|_| Vec::new());
+        }
+        let body = response.body_mut().with_config().limit(LINES_MAX_BYTES).read_to_vec();
+        body.map_err(|error| self.failure(error))
+    }
+
     pub(crate) fn delete(&self, path: &str) -> Result<(), Failure> {
         self.change(WriteMethod::Delete, path, &Value::Null)
     }
@@ -265,6 +282,17 @@ impl Api {
         headers: &[(&str, &str)],
         body: Option<&str>,
     ) -> Result<Response, Failure> {
+        self.read_json(self.exchange(method, path, headers, body.map(str::as_bytes))?)
+    }
+
+    /// Sends a request, and returns the response with its body unread.
+    fn exchange(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Option<&[u8]>,
+    ) -> Result<ureq::http::Response<ureq::Body>, Failure> {
         let (base, own) = match &self.transport {
             Transport::Tcp { base, authorization } => {
                 (base.as_str(), ("authorization", authorization.as_str()))
@@ -287,7 +315,10 @@ impl Api {
             Some(body) => self.agent.run(request.body(body).map_err(invalid)?),
             None => self.agent.run(request.body(()).map_err(invalid)?),
         };
-        let mut response = response.map_err(|error| self.failure(error))?;
+        response.map_err(|error| self.failure(error))
+    }
+
+    fn read_json(&self, mut response: ureq::http::Response<ureq::Body>) -> Result<Response, Failure> {
         if let Some(nodes) = response.headers().get(warren_api::UNRESPONSIVE_NODES_HEADER) {
             let nodes = nodes.as_bytes().escape_ascii();
             eprintln!("Warning: the clients of {nodes} are missing, because there was no response in time");
@@ -302,7 +333,7 @@ impl Api {
 
     /// Sends a request whose duration depends on the size of a file. The node would continue after a timeout, so this
     /// waits for as long as the node responds to a liveness probe.
-    fn run_import(&self, base: &str, request: ureq::http::Request<String>) -> Result<HttpResult, Failure> {
+    fn run_import(&self, base: &str, request: ureq::http::Request<Vec<u8>>) -> Result<HttpResult, Failure> {
         let request = self.agent.configure_request(request).timeout_global(Some(IMPORT_TIMEOUT)).build();
         let (agent, (sender, receiver)) = (self.agent.clone(), std::sync::mpsc::sync_channel(1));
         std::thread::spawn(move || drop(sender.send(agent.run(request))));

@@ -33,6 +33,7 @@ mod queues;
 mod readable;
 pub(crate) mod replicas;
 mod restore;
+mod saved;
 mod scheduled;
 mod settings;
 mod shards;

@@ -1,4 +1,4 @@
-//! `warren queues`: lists, declares, explains, alters, binds, pauses, resumes, purges, deletes and restores queues.
+//! `warren queues`: lists, declares, explains, alters, binds, pauses, resumes, exports, imports, purges, deletes and restores queues.
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -12,6 +12,7 @@ use super::history::{DeletedArguments, UndeleteArguments, list_deleted, undelete
 use super::manage::delete_at;
 use super::messages::delayed_note;
 use super::queue_target::QueueTarget;
+use super::saved::{ExportArguments, ImportArguments, export, import};
 use super::table::{Table, or_dash};
 use super::topology::{BindingArguments, Destination, OptionalArguments};
 
@@ -75,6 +76,16 @@ enum Queues {
     Pause(QueueTarget),
     /// Resume a paused queue's deliveries.
     Resume(QueueTarget),
+    /// Write a queue's messages to a file or a pipe, without consuming them.
+    ///
+    /// The export includes unacknowledged and delayed messages, and ends at the last message that the queue had when it
+    /// began. It needs read permission on the queue.
+    Export(ExportArguments),
+    /// Append the messages of an export to a queue, in order.
+    ///
+    /// The import stops at the first line that is invalid or that the queue does not accept, and prints that line's
+    /// number. Importing a line twice duplicates its message. The command needs write permission on amq.default.
+    Import(ImportArguments),
     /// Delete a queue's messages that are ready or wait for a retry.
     Purge {
         #[command(flatten)]
@@ -126,6 +137,8 @@ pub(crate) fn queues(arguments: &QueuesArguments) -> Result<(), Failure> {
         }
         Some(Queues::Deleted(arguments)) => list_deleted(arguments),
         Some(Queues::Undelete(arguments)) => undelete(arguments),
+        Some(Queues::Export(arguments)) => export(arguments),
+        Some(Queues::Import(arguments)) => import(arguments),
         Some(Queues::Purge { target, include_delayed }) => purge(target, *include_delayed),
         Some(Queues::Pause(target)) => control(target, "pause"),
         Some(Queues::Resume(target)) => control(target, "resume"),

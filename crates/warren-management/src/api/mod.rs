@@ -20,6 +20,7 @@ mod policies;
 mod preview;
 mod queues;
 mod rates;
+mod saved_messages;
 mod standby;
 mod streams;
 pub(crate) mod tools;

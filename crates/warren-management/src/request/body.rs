@@ -10,6 +10,7 @@ use axum::http::HeaderValue;
 use futures_util::StreamExt as _;
 use serde_json::{Map, Value};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use warren_broker::admin::Operator;
 use warren_types::scalar::{double_to_integer, parse_boolean, parse_integer};
 use warren_types::text;
 
@@ -22,6 +23,8 @@ const BODY_MAX_BYTES: usize = 1024 * 1024;
 const LARGE_BODY_MAX_BYTES: usize = 20 * 1024 * 1024;
 /// Maximum size of a replay, which fits a message of the default maximum size in base64.
 const REPLAY_MAX_BYTES: usize = 24 * 1024 * 1024;
+/// What a body of JSON Lines may have besides three times the maximum message size: escapes, and the properties.
+const LINES_EXTRA_BYTES: usize = 8 * 1024 * 1024;
 /// Maximum size of a login request's body, which is read before the client is authenticated.
 const LOGIN_MAX_BYTES: usize = 8 * 1024;
 /// Maximum size of a form with an access token, which can list hundreds of groups. A header can be as large.
@@ -31,6 +34,8 @@ const DOUBLE_ENCODED_ERROR: &str =
     "invalid payload: the request body JSON-decoded to a string. Is the input doubly-JSON-encoded?";
 /// Timeout for receiving a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The rate at which a body of JSON Lines must arrive, after [`BODY_TIMEOUT`].
+const LINES_BYTES_PER_S: u64 = 1024 * 1024;
 /// Timeout for acquiring a permit for a large body. It is shorter than client timeouts, so that clients
 /// receive the error.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,6 +60,8 @@ pub(crate) enum BodyKind {
     Message,
     /// JSON with saved messages.
     Replay,
+    /// A saved message on each line. The handler parses it, and its limit is [`lines_max_bytes`].
+    Lines,
     /// JSON, or a multipart form with JSON in its `file` part, as browsers and `curl --form` send it.
     Definitions,
 }
@@ -62,7 +69,7 @@ pub(crate) enum BodyKind {
 impl BodyKind {
     pub(crate) fn max_bytes(self) -> usize {
         match self {
-            Self::Ignored => 0,
+            Self::Ignored | Self::Lines => 0,
             Self::LoginForm | Self::LoginJson => LOGIN_MAX_BYTES,
             Self::TokenForm => TOKEN_FORM_MAX_BYTES,
             Self::Json => BODY_MAX_BYTES,
@@ -76,6 +83,8 @@ impl BodyKind {
 #[derive(Debug, Default)]
 pub(crate) struct Object {
     members: Map<String, Value>,
+    /// The body, if it is JSON Lines.
+    lines: Bytes,
     /// The permit for a large body, held until the object is dropped.
     _permit: Option<SemaphorePermit<'static>>,
 }
@@ -94,7 +103,7 @@ pub(crate) async fn read(
     }
     let may_be_large = kind.max_bytes() > BODY_MAX_BYTES && !is_small(&body);
     let permit = if may_be_large { Some(large_body_permit().await?) } else { None };
-    let bytes = read_bytes(body, kind.max_bytes()).await?;
+    let bytes = read_bytes(body, kind.max_bytes(), BODY_TIMEOUT).await?;
     let object = match (kind, content_type.and_then(|value| value.to_str().ok()).and_then(boundary)) {
         (BodyKind::LoginForm | BodyKind::TokenForm, _) => parse_form(&bytes),
         (BodyKind::Definitions, Some(boundary)) => {
@@ -105,6 +114,21 @@ pub(crate) async fn read(
     };
     // A body of unknown length may turn out to be small.
     Ok(Object { _permit: permit.filter(|_| bytes.len() > BODY_MAX_BYTES), ..object? })
+}
+
+/// Returns the maximum size of a body of JSON Lines. A line can have a message's body twice, in base64.
+pub(crate) fn lines_max_bytes(admin: &Operator) -> usize {
+    let message = usize::try_from(admin.max_message_size_bytes()).unwrap_or(usize::MAX);
+    message.saturating_mul(3).saturating_add(LINES_EXTRA_BYTES)
+}
+
+/// Like [`read`], for [`BodyKind::Lines`].
+pub(crate) async fn read_lines(admin: &Operator, body: Body) -> Result<Object, ApiError> {
+    let permit = if is_small(&body) { None } else { Some(large_body_permit().await?) };
+    let max_bytes = lines_max_bytes(admin);
+    let expected_bytes = body.size_hint().lower().min(max_bytes as u64);
+    let timeout = BODY_TIMEOUT + Duration::from_secs(expected_bytes / LINES_BYTES_PER_S);
+    Ok(Object { lines: read_bytes(body, max_bytes, timeout).await?, _permit: permit, members: Map::new() })
 }
 
 /// Reads and discards the body of a rejected request if it is small, so that the client can reuse the
@@ -162,8 +186,8 @@ fn parse_form(bytes: &[u8]) -> Result<Object, ApiError> {
     Ok(Object::new(query::pairs(form)?.into_iter().rev().map(|(key, value)| (key, value.into())).collect()))
 }
 
-async fn read_bytes(body: Body, max_bytes: usize) -> Result<Bytes, ApiError> {
-    tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, max_bytes))
+async fn read_bytes(body: Body, max_bytes: usize, timeout: Duration) -> Result<Bytes, ApiError> {
+    tokio::time::timeout(timeout, axum::body::to_bytes(body, max_bytes))
         .await
         .map_err(|_| ApiError::BodyTimeout)?
         .map_err(|_| ApiError::BadRequest(format!("the body is incomplete or longer than {max_bytes} bytes")))
@@ -202,7 +226,12 @@ pub(crate) fn integer(value: &Value) -> Option<i64> {
 impl Object {
     /// Wraps a nested object.
     pub(crate) fn new(members: Map<String, Value>) -> Self {
-        Self { members, _permit: None }
+        Self { members, ..Self::default() }
+    }
+
+    /// Returns a body of JSON Lines.
+    pub(crate) fn lines(&self) -> Bytes {
+        self.lines.clone()
     }
 
     /// Checks that all of `keys` are present.

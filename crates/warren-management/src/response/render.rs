@@ -50,6 +50,13 @@ pub(crate) async fn response(
             };
             list.offload(write).await?
         }
+        Reply::Lines(lines) => {
+            let write = move || {
+                writer.append(&String::from_utf8_lossy(&lines.build()));
+                writer.finish()
+            };
+            return Ok(reply::text(reply::JSON_LINES, offload(write).await?));
+        }
         Reply::Created => return Ok(reply::empty(StatusCode::CREATED)),
         Reply::CreatedAt(location) => {
             let mut response = reply::empty(StatusCode::CREATED);
@@ -80,7 +87,9 @@ pub(crate) async fn document(reply: Reply, list: ListQuery) -> Result<Value, Api
         }
         Reply::DeferredList(items) => list.offload(|list| list.apply(items.build())).await,
         Reply::Listing(listing) => list.offload(move |list| list.document(listing.as_ref())).await,
-        Reply::Created | Reply::CreatedAt(_) | Reply::NoContent => Err(ApiError::ObjectNotFound),
+        Reply::Lines(_) | Reply::Created | Reply::CreatedAt(_) | Reply::NoContent => {
+            Err(ApiError::ObjectNotFound)
+        }
     }
 }
 

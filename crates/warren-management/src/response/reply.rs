@@ -11,6 +11,7 @@ use super::listing::Listing;
 use crate::error::ApiError;
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
+pub(crate) const JSON_LINES: &str = "application/x-ndjson";
 
 /// The result of a handler. It holds untyped JSON, because sorting and `columns` address fields by name.
 #[derive(Debug)]
@@ -27,6 +28,8 @@ pub(crate) enum Reply {
     DeferredList(Deferred<Vec<Value>>),
     /// A list whose items are built one at a time as they are written.
     Listing(Box<dyn Listing>),
+    /// 200 with JSON Lines, which are written on a blocking thread.
+    Lines(Deferred<Vec<u8>>),
     /// 201: the object was created.
     Created,
     /// 201 with the location of the new object.

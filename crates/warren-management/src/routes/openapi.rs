@@ -10,6 +10,7 @@ use warren_api::{ErrorResponse, Event, HealthCheck, Page};
 use super::query_parameters::{COLUMNS, LIST, PLAN, QueryParameter};
 use super::{Handler, Requirement, Role, Route, RouteTable, placeholder};
 use crate::request::body::BodyKind;
+use crate::response::reply::JSON_LINES;
 
 /// A function that registers a type's schema and returns a reference to it.
 type SchemaFn = fn(&mut SchemaGenerator) -> Value;
@@ -45,6 +46,8 @@ pub(crate) enum Returns {
     NoContent,
     /// 302 to the management UI.
     Redirect,
+    /// 200 with JSON Lines.
+    Lines(SchemaFn),
     /// A stream of server-sent events.
     Events,
     /// Prometheus metrics.
@@ -80,6 +83,7 @@ impl Route {
                 Requirement::VhostOrMonitoring => "vhost or monitoring",
                 Requirement::Configure => "configure",
                 Requirement::Purge | Requirement::Messages => "read",
+                Requirement::Publish => "write",
                 Requirement::Bind => "read, write",
             });
         std::iter::once(role).chain(requirements).collect::<Vec<_>>().join(", ")
@@ -139,7 +143,13 @@ fn operation(generator: &mut SchemaGenerator, route: &Route, method: &str, path:
     }
     if let Some(request) = route.description.request {
         let is_form = matches!(route.body, BodyKind::LoginForm | BodyKind::TokenForm);
-        let media_type = if is_form { "application/x-www-form-urlencoded" } else { "application/json" };
+        let media_type = if is_form {
+            "application/x-www-form-urlencoded"
+        } else if route.body == BodyKind::Lines {
+            JSON_LINES
+        } else {
+            "application/json"
+        };
         operation.insert(
             "requestBody".into(),
             json!({ "content": { media_type: { "schema": request(generator) } } }),
@@ -210,6 +220,9 @@ fn responses(generator: &mut SchemaGenerator, returns: Returns) -> Value {
         Returns::Events => {
             let description = "Server-sent events. The schema describes the data of one event";
             vec![("200", body(description, "text/event-stream", schema::<Event>(generator)))]
+        }
+        Returns::Lines(line) => {
+            vec![("200", body("JSON Lines. The schema describes one line", JSON_LINES, line(generator)))]
         }
         Returns::Metrics => vec![("200", body("Metrics", "text/plain", json!({ "type": "string" })))],
         Returns::Text => vec![("200", body("Success", "text/plain", json!({ "type": "string" })))],

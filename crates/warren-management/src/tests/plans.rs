@@ -73,7 +73,11 @@ const HARMLESS: &[(&str, &[&str])] = &[
     ),
     (
         "it is a publish of the messages that the request names",
-        &["POST standby/replay", "POST queues/{vhost}/{queue}/scheduled/{position}/deliver"],
+        &[
+            "POST standby/replay",
+            "POST queues/{vhost}/{queue}/import",
+            "POST queues/{vhost}/{queue}/scheduled/{position}/deliver",
+        ],
     ),
     ("it is a step of `warren migrate`, which has its own plan", &["PUT migration", "POST migration"]),
 ];

@@ -10,7 +10,7 @@ use futures_util::StreamExt as _;
 use serde_json::{Value, json};
 
 use crate::MetricsLogin;
-use crate::request::body::BodyKind;
+use crate::request::body::{BodyKind, lines_max_bytes};
 use crate::routes::{self, API, Effect, Handler, METRICS, Requirement, Role, Route, RouteTable};
 use crate::testing::{Client, TestNode, basic};
 
@@ -65,6 +65,7 @@ fn is_allowed(user: User, route: &Route) -> bool {
     };
     let meets = |need: &Requirement| match need {
         Requirement::Messages => read,
+        Requirement::Publish => write,
         _ if is_administrator => true,
         Requirement::Vhost => patterns.is_some(),
         Requirement::VhostOrMonitoring => patterns.is_some() || tag == "monitoring",
@@ -129,7 +130,7 @@ fn example_body(path: &str) -> String {
         return json!({ "set": { "x-max-length": 1 } }).to_string();
     } else if path.ends_with("/purge") {
         return json!({ "include_delayed": true }).to_string();
-    } else if ["/pause", "/resume", "/history", "/history/replay", "/undelete"]
+    } else if ["/pause", "/resume", "/history", "/history/replay", "/undelete", "/export", "/import"]
         .iter()
         .any(|end| path.ends_with(end))
     {
@@ -376,7 +377,11 @@ async fn every_route_refuses_a_body_above_its_limit() {
     let client = log_in(&node, "eve", ADMINISTRATOR).await;
     for Call { table, route, method, path, .. } in calls() {
         if route.body != BodyKind::Ignored {
-            let limit = route.body.max_bytes();
+            let limit = if route.body == BodyKind::Lines {
+                lines_max_bytes(&node.node().admin())
+            } else {
+                route.body.max_bytes()
+            };
             let response = client.request(table, method, &path, " ".repeat(limit + 1)).await;
             assert!(text(response).await.contains(&format!("longer than {limit} bytes")), "{path}");
         }

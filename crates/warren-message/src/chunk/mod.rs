@@ -6,7 +6,7 @@ mod tests;
 mod unpack;
 
 use bytes::{Bytes, BytesMut};
-use warren_types::chunk::{Chunk, Entry, UNKNOWN_FILTER_VALUE};
+use warren_types::chunk::{Chunk, ChunkBuilder, Entry, UNKNOWN_FILTER_VALUE, chunk_message};
 use warren_types::{AMQPValue, Message, MessageFormat, ShortStr};
 
 use crate::amqp10::{PriorDeliveries, Published, Value, annotate, encode_delivery};
@@ -25,6 +25,25 @@ const CHUNK_UNPACKED_MAX_BYTES: usize = 4 * unpack::UNPACKED_MAX_BYTES;
 /// decompressed has no records, but still takes the indexes that it declares.
 #[must_use]
 pub fn split_chunk(chunk: &Message, skip: u32, max: usize) -> Vec<(u32, Message)> {
+    split_with(chunk, skip, max, |record, filter_value| to_message(record, &chunk.routing_key, filter_value))
+}
+
+/// Like [`split_chunk`], but returns each record unchanged, in a chunk of its own that has no producer.
+#[must_use]
+pub fn split_records(chunk: &Message) -> Vec<(u32, Message)> {
+    split_with(chunk, 0, usize::MAX, |record, filter_value| {
+        let mut builder = ChunkBuilder::new(&[]);
+        builder.push(0, filter_value, Entry::Single(&record));
+        chunk_message(chunk.routing_key.clone(), builder.finish().unwrap_or_default())
+    })
+}
+
+fn split_with(
+    chunk: &Message,
+    skip: u32,
+    max: usize,
+    to_message: impl Fn(Bytes, Option<&[u8]>) -> Message,
+) -> Vec<(u32, Message)> {
     let Some(view) = Chunk::of(chunk) else { return Vec::new() };
     let (mut messages, mut end, mut unpacked_bytes) = (Vec::new(), 0_u32, 0_usize);
     for (entry, filter_value) in view.iter().zip(view.entry_filter_values()) {
@@ -44,7 +63,7 @@ pub fn split_chunk(chunk: &Message, skip: u32, max: usize) -> Vec<(u32, Message)
         if end <= skip || is_over_limit {
             continue;
         }
-        let convert = |record| to_message(record, &chunk.routing_key, filter_value);
+        let convert = |record| to_message(record, filter_value);
         match entry {
             Entry::Single(record) => messages.push((first, convert(chunk.body.slice_ref(record)))),
             Entry::Batch(batch) => {

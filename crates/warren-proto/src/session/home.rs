@@ -168,6 +168,7 @@ fn publish_to_wire(publish: &SessionPublish) -> wire::Publish {
         has_trusted_id: publish.has_trusted_id,
         is_redrive: publish.is_redrive,
         is_move: publish.is_move,
+        needs_previous: publish.needs_previous,
         awaits_commit: publish.awaits_commit,
     }
 }
@@ -199,6 +200,7 @@ fn publish_batch_from_wire(batch: wire::PublishBatch) -> Result<HomeFrame, Decod
             has_trusted_id: publish.has_trusted_id,
             is_redrive: publish.is_redrive,
             is_move: publish.is_move,
+            needs_previous: publish.needs_previous,
             awaits_commit: publish.awaits_commit,
         })
     })?;

@@ -127,6 +127,7 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
                     has_trusted_id: true,
                     is_redrive: true,
                     is_move: true,
+                    needs_previous: true,
                     awaits_commit: true,
                     is_mandatory: false,
                 },

@@ -91,6 +91,13 @@ impl Session {
         self.rejected.range(from..to.max(from)).copied().collect()
     }
 
+    /// Whether the publish before `seq`, which is being admitted, was refused.
+    pub(crate) fn has_refused_previous(&self, seq: u64) -> bool {
+        // The home node acknowledges refusals with the number of the last one.
+        let last = self.rejected.back().copied().unwrap_or(self.learned);
+        last > 0 && last.checked_add(1) == Some(seq)
+    }
+
     /// Stops tracking the rejected publishes up to `up_to_seq`, because the home node has acknowledged them.
     pub(crate) fn learned(&mut self, up_to_seq: u64) {
         self.learned = self.learned.max(up_to_seq);

@@ -224,9 +224,18 @@ impl HostLeader {
             has_trusted_id,
             is_redrive,
             is_move,
+            needs_previous,
             awaits_commit,
             ..
         } = publish;
+        if *needs_previous
+            && let Some(session) = self.sessions.get_mut(&session)
+            && session.has_refused_previous(seq)
+        {
+            session.rejected.push_back(seq);
+            queues.clear();
+            return Some(PublishExtras { refused: true, is_keyed: false, keys: Vec::new() });
+        }
         let publish_id = if *has_trusted_id { PublishId::of(message) } else { None };
         let (is_backlog, is_move) = (*is_backlog, *is_move);
         if publish_id.is_some() && queues.iter().any(|id| self.is_loading_publish_ids(*id)) {

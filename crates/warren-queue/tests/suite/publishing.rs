@@ -2,7 +2,7 @@
 
 use warren_proto::session::{HomeFrame, LeaderFrame, SessionRequest};
 use warren_proto::shard::Op;
-use warren_types::{Position, QueueId};
+use warren_types::{Position, QueueId, QueueSettings, SessionPublish};
 
 use crate::kit::*;
 
@@ -286,4 +286,30 @@ fn the_leader_is_full_when_too_many_operations_are_pending() {
     assert!(harness.leader.is_full());
     harness.commit(2);
     assert!(!harness.leader.is_full());
+}
+
+#[test]
+fn a_publish_that_needs_its_predecessor_is_refused_after_a_refusal() {
+    for has_learned in [false, true] {
+        let mut harness = Harness::new();
+        harness.configure(QueueSettings { max_length_bytes: Some(3), ..QueueSettings::default() });
+        harness.attach(1, 1, 1);
+        let batch = [("a", false), ("long", true), ("b", true), ("c", true), ("d", false), ("e", true)];
+        for (first_seq, (body, needs_previous)) in (1..).zip(batch) {
+            let (queues, message) = (vec![Q], message(body));
+            let publish = SessionPublish {
+                queues,
+                message,
+                is_move: true,
+                needs_previous,
+                ..SessionPublish::default()
+            };
+            harness.frame(1, HomeFrame::Publish { first_seq, messages: vec![publish] });
+            harness.flush();
+            if has_learned && harness.nacked.contains(&first_seq) {
+                harness.frame(1, HomeFrame::Learned { up_to_seq: first_seq });
+            }
+        }
+        assert_eq!(Vec::from_iter((1..=6).filter(|seq| harness.nacked.contains(seq))), [2, 3, 4]);
+    }
 }

@@ -40,6 +40,6 @@ pub(crate) fn interruptible(command: impl FnOnce() -> Result<(), Failure> + Send
     })
 }
 
-pub(super) fn is_interrupted() -> bool {
+pub(crate) fn is_interrupted() -> bool {
     IS_INTERRUPTED.load(Ordering::Relaxed)
 }

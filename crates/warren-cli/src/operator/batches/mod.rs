@@ -1,11 +1,12 @@
 //! Retries, progress reports and cancellation for commands that send many requests.
 
+mod bar;
 mod interrupt;
 
 use std::time::{Duration, Instant};
 
-pub(crate) use self::interrupt::interruptible;
-use self::interrupt::is_interrupted;
+pub(crate) use self::bar::ProgressBar;
+pub(crate) use self::interrupt::{interruptible, is_interrupted};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure};
 

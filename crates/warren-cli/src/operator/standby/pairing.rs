@@ -10,11 +10,12 @@ use warren_api::{StandbyAcceptRequest, StandbyOfferRequest, StandbyStatus, Stand
 use super::long_call::{OUTAGE_MAX, POLL_INTERVAL, is_temporary, retry};
 use super::status::{describe_copy, last_cut, peer_addresses};
 use super::syntax::PrimaryUrl;
-use super::unshipped::{self, MessageFile};
+use super::unshipped;
 use super::{PATH, PROGRESS_INTERVAL, Pairing, Rejoin};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, WriteMethod, decode};
 use crate::operator::plan::{self, Consent};
+use crate::operator::saved::MessageFile;
 use crate::operator::{Connection, pluralize, read_text};
 
 const PASSWORD_VARIABLE: &str = "WARREN_PRIMARY_PASSWORD";

@@ -2,23 +2,18 @@
 //! go to a new file, which can be replayed without duplicating the others.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use serde_json::{Value, json};
 use warren_api::{ReplayRequest, ReplayResult, StandbyStatus, Table, UnshippedMessage};
-use warren_types::text::Lines;
 
-use super::unshipped::{MessageFile, disk_error};
 use super::{PATH, PROGRESS_INTERVAL, Replay};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure};
 use crate::operator::pluralize;
+use crate::operator::saved::{BATCH_MAX_BYTES, MessageFile, MessageLines, disk_error};
 
-/// The size at which a request is sent. Nodes handle only two larger bodies at a time.
-const BATCH_MAX_BYTES: usize = 900 << 10;
 /// The minimum request timeout. It exceeds the 20 s for which a node waits for confirms.
 const TIMEOUT_MIN_S: u64 = 30;
 
@@ -89,16 +84,12 @@ fn read(path: &Path) -> Result<impl Iterator<Item = Result<(UnshippedMessage, us
     if !path.metadata().map_err(|error| disk_error(path, &error))?.is_file() {
         return Err(disk_error(path, &"not a regular file"));
     }
-    let file = File::open(path).map_err(|error| disk_error(path, &error))?;
-    let lines = Lines::new(BufReader::new(file), u64::MAX).zip(1_u64..);
-    Ok(lines.filter(|(line, _)| !line.as_ref().is_ok_and(|line| line.trim_ascii().is_empty())).map(
-        move |(line, number)| {
-            let invalid =
-                |error: &dyn std::fmt::Display| disk_error(path, &format!("invalid line {number}: {error}"));
-            let line = line.map_err(|error| invalid(&error))?;
-            Ok((serde_json::from_slice(&line).map_err(|error| invalid(&error))?, line.len()))
-        },
-    ))
+    Ok(MessageLines::open(path, u64::MAX)?.map(move |(number, line)| {
+        let invalid =
+            |error: &dyn std::fmt::Display| disk_error(path, &format!("invalid line {number}: {error}"));
+        let line = line.map_err(|error| invalid(&error))?;
+        Ok((serde_json::from_slice(&line).map_err(|error| invalid(&error))?, line.len()))
+    }))
 }
 
 impl Replayer {

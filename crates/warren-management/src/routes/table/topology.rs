@@ -71,6 +71,13 @@ pub(super) static ROUTES: &[Route] = routes! {
     #[planned]
     POST "/api/warren/queues/{vhost}/{queue}/move" [Management, Vhost, Messages] Json(MoveRequest) AuditedData ?LISTED
         -> Object(MoveResult) => call!(|api, vhost, queue| api.move_messages(vhost, queue).await);
+    // The search text is in the body, so that it stays out of proxies' logs.
+    /// Export a page of a queue's messages without consuming them
+    POST "/api/warren/queues/{vhost}/{queue}/export" [Management, Vhost, Messages] Json(ExportRequest) AuditedRead
+        -> Lines(ExportLine) => call!(|api, vhost, queue| api.export_messages(vhost, queue).await);
+    /// Import messages into a queue
+    POST "/api/warren/queues/{vhost}/{queue}/import" [Management, Vhost, Publish] Lines(UnshippedMessage) AuditedData
+        -> Object(QueueImportResult) => call!(|api, vhost, queue| api.import_messages(vhost, queue).await);
     /// Purge a queue, optionally with its scheduled messages
     #[planned]
     POST "/api/warren/queues/{vhost}/{queue}/purge" [Management, Vhost, Purge] Json(PurgeRequest) Audited
