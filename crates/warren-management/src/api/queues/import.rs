@@ -60,7 +60,7 @@ fn read_line(line: Vec<u8>) -> Result<ReplayMessage, String> {
     let payload =
         has_original.then(|| read_payload(std::mem::take(&mut saved.payload), &saved.payload_encoding));
     let saved = read_message(saved)?;
-    if !shown.is_empty() && !is_same_table(&shown, &field_table::to_map(&properties_table(&exact))) {
+    if !shown.is_empty() && !is_same_table(&shown, &field_table::to_map(&properties_table(&exact.into()))) {
         return Err("`properties` differs from `properties_base64`, which is what an import loads; undo the edit, or \
                     delete `properties`"
             .to_owned());
