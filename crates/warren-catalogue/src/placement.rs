@@ -41,7 +41,7 @@ impl QueueIndex {
     /// Returns the shard with the fewest queues, or `None` before the cluster is formed. Ties go to the
     /// lowest id. A shard in `avoid` is chosen only if there is no other.
     pub(crate) fn least_loaded(&self, avoid: &[ShardId]) -> Option<ShardId> {
-        let mut shards = self.load.iter().map(|(_, shard)| *shard);
+        let (mut shards, avoid) = (self.load.iter().map(|(_, shard)| *shard), BTreeSet::from_iter(avoid));
         shards.find(|shard| !avoid.contains(shard)).or_else(|| self.load.first().map(|(_, shard)| *shard))
     }
 

@@ -35,9 +35,13 @@ impl Catalogue {
         let (mut best, mut avoided) = self.rank_shards(health);
         let copies = self.requested_by(declare);
         if copies > self.copies() {
-            // The order does not depend on the metadata leader's record, which a burst of declarations would outrun.
-            best.sort_by_key(|shard| Reverse((self.shard_copies(*shard).min(copies), *shard)));
+            // Among the shards that lack the copies the order is fixed, because a burst of declarations would outrun the
+            // metadata leader's record.
             let count = |shard: &ShardId| self.queue_count_of_host(QueueHost::Shard(*shard));
+            best.sort_by_cached_key(|shard| {
+                let present = self.shard_copies(*shard).min(copies);
+                (Reverse(present), (present == copies).then(|| count(shard)), Reverse(*shard))
+            });
             let limit = best.iter().map(count).min().unwrap_or_default() + SHARED_QUEUES_MAX;
             let chosen = best.iter().copied().find(|shard| count(shard) < limit);
             avoided.extend(best.into_iter().filter(|shard| Some(*shard) != chosen));

@@ -520,6 +520,11 @@ impl RaftNode {
         self.shared.conditions.send_replace(conditions);
     }
 
+    /// Sets the free disk space below which this node raises its alarm. The planner keeps replicas clear of it.
+    pub fn set_reserved_bytes(&self, bytes: u64) {
+        self.shared.placement.reserved_bytes.store(bytes, Ordering::Relaxed);
+    }
+
     /// Returns the health issues of this node's replicas: whether they are reverted, diverged or halted.
     #[must_use]
     pub fn replica_conditions(&self) -> Conditions {

@@ -13,6 +13,8 @@ pub enum Shortage {
     Nodes,
     /// The other nodes' disks would be too full.
     Space,
+    /// The other nodes do not report their disks.
+    Reports,
 }
 
 /// A reason why shards do not have the copies that an operator expects. Nodes are given by name.
@@ -40,6 +42,7 @@ impl Shortage {
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
+            Self::Reports => "the other nodes do not report their disk space in time",
             Self::Nodes => "no other node is running, sound and active",
             Self::Space => {
                 "the other nodes have too little disk space, as a replica must leave a disk below 80% full"
@@ -49,9 +52,22 @@ impl Shortage {
 }
 
 impl CopyProblem {
+    /// Whether the problem concerns a repair, as opposed to a number of copies.
+    #[must_use]
+    pub fn is_about_repair(&self) -> bool {
+        !matches!(self, Self::TooFew { .. } | Self::Unapproved { .. } | Self::Setting { .. })
+    }
+
     /// Adds the problem to `findings`. `now_ms` is the Unix time.
     pub fn check(&self, now_ms: u64, findings: &mut Findings) {
         match self {
+            Self::Delay { node, replicas, remaining_ms: 0 } => {
+                findings.add_on_node(
+                    kinds::REPAIR_WAITING,
+                    node,
+                    format!("{replicas} of {node} wait for their turn"),
+                );
+            }
             Self::Delay { node, replicas, remaining_ms } => {
                 let (time, remaining) =
                     (format_time(now_ms.saturating_add(*remaining_ms)), format_duration(*remaining_ms));

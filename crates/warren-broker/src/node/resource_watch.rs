@@ -85,6 +85,7 @@ pub(crate) async fn measure(broker: Arc<Broker>, store: Store, running: Cancella
             alarms
                 .disk_headroom
                 .store(if limit == 0 { u64::MAX } else { disk.headroom(limit) }, Ordering::Relaxed);
+            broker.raft().set_reserved_bytes(limit);
         }
         let short = alarms.evaluate(before.into(), memory_used, disk);
         low_disk_at = if short.disk { Some(Instant::now()) } else { low_disk_at };

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use warren_api::problems::{CopyProblem, Shortage};
 use warren_catalogue::planner::{self, ClusterView, Obstacle, ShardChange, forecast, metadata_voters};
-use warren_catalogue::{COPIES_MAX, Catalogue, Feature};
+use warren_catalogue::{COPIES_MAX, Catalogue, Duty, Feature};
 use warren_proto::catalogue::{Command, QueueCopies};
+use warren_proto::standby::Role;
 use warren_types::{AmqpError, NodeId, QueueHost, QueueId, QueueSpec, ReplyCode, ShardId};
 
 use super::Operator;
@@ -69,6 +70,7 @@ fn describe(
     let cause = |shortage: &planner::Shortage| match shortage {
         planner::Shortage::Nodes => Shortage::Nodes,
         planner::Shortage::Space => Shortage::Space,
+        planner::Shortage::Reports => Shortage::Reports,
     };
     let is_repairing = catalogue.nodes().any(|node| time_to_repair_ms(node.id).is_some());
     Some(match obstacle {
@@ -83,7 +85,7 @@ fn describe(
         }
         Obstacle::MissingZone(zone) => CopyProblem::MissingZone(zone.clone()),
         Obstacle::Stranded { node, replicas, shortage } => {
-            let is_active = catalogue.node(*node)?.duty == warren_catalogue::Duty::Full;
+            let is_active = catalogue.node(*node)?.duty == Duty::Full;
             if is_active && !is_repairing {
                 return None;
             }
@@ -152,7 +154,7 @@ impl Operator {
             let catalogue = self.broker.catalogue().read();
             check(&catalogue, copies)?;
             // The requests belong to the definitions, so a standby gets their approval from its primary.
-            catalogue.has_older_requests() && catalogue.role() == warren_proto::standby::Role::Primary
+            catalogue.has_older_requests() && catalogue.role() == Role::Primary
         };
         // In the other order, a shard could drop a copy that it then needs again.
         if approves {
@@ -224,7 +226,10 @@ impl Operator {
             }
         };
         let mut after = current_copies(&catalogue, queue);
-        let (present, replicas) = (after.copies, u32::try_from(shard.replicas.len()).unwrap_or(u32::MAX));
+        // A removed replica stays until the repair delay has passed, and must not be counted again.
+        let kept =
+            shard.replicas.iter().filter(|member| !after.removed.contains(member) || Some(**member) == node);
+        let (present, replicas) = (after.copies, u32::try_from(kept.count()).unwrap_or(u32::MAX));
         let is_member = node.is_some_and(|node| shard.replicas.contains(&node));
         let was_added = node.is_some_and(|node| after.added.contains(&node));
         let was_removed = node.is_some_and(|node| after.removed.contains(&node));
@@ -236,7 +241,13 @@ impl Operator {
             // A repeated request must not add or remove a second copy.
             QueueCopiesChange::Add(_) if was_added || (is_member && present >= replicas) => return Ok(None),
             QueueCopiesChange::Remove(_) if was_removed || !(is_member || was_added) => return Ok(None),
-            QueueCopiesChange::Add(_) => {
+            QueueCopiesChange::Add(target) => {
+                let is_active = |node| catalogue.node(node).is_some_and(|node| node.duty == Duty::Full);
+                if !is_member && !node.is_some_and(|node| is_active(node) && self.broker.is_reachable(node)) {
+                    return Err(refused(format!(
+                        "node '{target}' is down or drained, so it cannot take a replica"
+                    )));
+                }
                 // A member may be there only for another queue, or only until the repair delay has passed.
                 after.copies = if is_member { present + 1 } else { present.max(replicas) + 1 };
                 after.added.extend(node);
@@ -251,6 +262,12 @@ impl Operator {
         Ok(Some(after))
     }
 
+    /// Subscribes to the decisions about placement that this node makes as the metadata leader.
+    #[must_use]
+    pub fn placement_decisions(&self) -> tokio::sync::broadcast::Receiver<warren_raft::Decision> {
+        self.broker.raft().placement_decisions()
+    }
+
     /// Lists what keeps shards from having their copies. Only the metadata leader knows most of it.
     #[must_use]
     pub fn copy_problems(&self) -> Vec<CopyProblem> {
@@ -262,7 +279,11 @@ impl Operator {
         let mut found: Vec<CopyProblem> = obstacles
             .filter_map(|obstacle| describe(&catalogue, obstacle, requester, time_to_repair_ms))
             .collect();
-        for (copies, queue) in report.demands.values().filter_map(|demand| demand.waiting) {
+        for (copies, queue) in report
+            .demands
+            .values()
+            .filter_map(|demand| demand.waiting.filter(|_| catalogue.role() == Role::Primary))
+        {
             let cluster = catalogue.copies();
             found.extend(queue_name(&catalogue, queue).map(|queue| CopyProblem::Unapproved {
                 queue,

@@ -89,6 +89,7 @@ fn preserves_queue_settings(command: &Command) -> bool {
             | Command::RecordDeclarationUses(_)
             | Command::RecordSeenQueues(_)
             | Command::RecordPlacement(_)
+            | Command::SetShardReplicas(_)
             | Command::DeclareExchange { .. }
             | Command::DeleteExchange { .. }
             | Command::Bind(_)

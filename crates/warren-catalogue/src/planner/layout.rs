@@ -16,6 +16,8 @@ const TARGET_PERCENT: u64 = 80;
 pub(super) const FULL_PERCENT: u64 = 85;
 /// Disks whose use differs by less than this count as equally full, in percent.
 const SIMILAR_PERCENT: u64 = 1;
+/// The percentage that counts as in use at the threshold of a disk alarm, so that the limits above keep clear of it.
+const ALARM_PERCENT: u64 = 90;
 /// The unit of a disk's use is a millionth.
 const PER_PERCENT: u64 = 10_000;
 
@@ -24,7 +26,8 @@ const PER_PERCENT: u64 = 10_000;
 pub(super) enum Room {
     /// It stays below [`TARGET_PERCENT`].
     Required,
-    /// If every disk is above the limit, as when nodes share one, it may also be as full as the shard's present nodes.
+    /// If every disk is above the limit, as when nodes share one, it may also be as full as the emptiest of the
+    /// shard's present nodes.
     RequiredIfAny,
     /// An operator has asked for the move, so the replica only has to fit.
     Preferred,
@@ -177,6 +180,15 @@ impl<'a> Layout<'a> {
         }
     }
 
+    pub(super) fn has_disk_alarm(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|view| view.has_disk_alarm)
+    }
+
+    /// Whether a shard takes a noticeable part of a node's disk.
+    pub(super) fn is_large_on(&self, shard: ShardId, node: NodeId) -> bool {
+        self.usage(node).is_some_and(|usage| usage.share(self.bytes(shard)) >= SIMILAR_PERCENT * PER_PERCENT)
+    }
+
     pub(super) fn is_disk_unknown(&self, node: NodeId) -> bool {
         self.peak_use(node, 0).is_none()
     }
@@ -205,6 +217,9 @@ impl<'a> Layout<'a> {
     }
 
     pub(super) fn has_room(&self, shard: &ShardRecord, node: NodeId, room: Room) -> bool {
+        if self.has_disk_alarm(node) {
+            return false;
+        }
         let after = self.peak_use(node, self.bytes(shard.shard));
         let is_below_limit = |share: u64| share < TARGET_PERCENT * PER_PERCENT;
         after.is_some_and(is_below_limit)
@@ -214,7 +229,7 @@ impl<'a> Layout<'a> {
                 Room::RequiredIfAny => {
                     let now = |node: &NodeId| self.usage(*node).map(|usage| usage.share(usage.used));
                     let mut active = self.nodes().filter(|view| view.is_alive() && view.duty == Duty::Full);
-                    let present = shard.replicas.iter().filter_map(now).max();
+                    let present = shard.replicas.iter().filter_map(now).min();
                     active.all(|view| now(&view.node).is_some_and(|share| !is_below_limit(share)))
                         && after
                             .zip(present)
@@ -284,11 +299,17 @@ impl<'a> Layout<'a> {
 }
 
 impl DiskUsage {
-    /// Returns the share of the disk that `bytes` take, in millionths. Like `df`, it leaves out the reserved blocks.
+    /// Returns the share of the disk that `bytes` take, in millionths. Like `df`, it leaves out the blocks of the superuser.
+    /// A disk with a high alarm threshold counts as fuller than it is.
     fn share(&self, bytes: u64) -> u64 {
-        let capacity = u128::from(self.used) + u128::from(self.free);
-        let share = (u128::from(bytes) * u128::from(100 * PER_PERCENT)).checked_div(capacity);
-        u64::try_from(share.unwrap_or_default()).unwrap_or(u64::MAX)
+        let (capacity, reserved) = (u128::from(self.used) + u128::from(self.free), u128::from(self.reserved));
+        let scaled = |percent: u64, whole: u128| {
+            (u128::from(bytes) * u128::from(percent * PER_PERCENT)).checked_div(whole)
+        };
+        // A threshold of most of the disk is an operator's way to stop publishers, and says nothing about space.
+        let until_alarm =
+            (reserved < capacity / 2).then(|| scaled(ALARM_PERCENT, capacity - reserved)).flatten();
+        u64::try_from(scaled(100, capacity).max(until_alarm).unwrap_or_default()).unwrap_or(u64::MAX)
     }
 
     /// Whether more than `percent` of the disk is in use.

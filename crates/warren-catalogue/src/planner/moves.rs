@@ -27,7 +27,7 @@ pub enum Reason {
     Lost(NodeId),
     /// The node has returned before its replica was rebuilt, which cancels that move.
     Returned(NodeId),
-    /// The node has failed during a move, which cancels the move.
+    /// The node has failed during a move, or can no longer take the replica. That cancels the move.
     Failed(NodeId),
     /// The shard has fewer copies than it should.
     TooFew,
@@ -53,7 +53,8 @@ pub struct Move {
 }
 
 /// Plans the next changes, at most one per shard and the most urgent first. The result is empty if the placement is
-/// final or no move is possible yet. At most `concurrency` shards copy data at a time.
+/// final or no move is possible yet. At most `concurrency` shards copy data at a time, and as many
+/// more for repairs, which never wait for other moves.
 #[must_use]
 pub fn next_moves(view: &ClusterView, concurrency: usize) -> Vec<Move> {
     let mut plan = Plan::new(view);
@@ -69,9 +70,13 @@ pub fn next_moves(view: &ClusterView, concurrency: usize) -> Vec<Move> {
     let mut by_copies: Vec<&ShardView> = view.shards.iter().collect();
     by_copies
         .sort_by_cached_key(|shard| plan.layout.sound_copies(shard.record.shard, &shard.record.replicas));
-    for shard in by_copies {
-        plan.attempt(shard, Plan::mend);
-    }
+    let repairing =
+        view.shards.iter().filter(|shard| plan.is_moving(shard) && plan.may_be_repair(shard)).count();
+    let (repair_slots, other_slots) = (concurrency.saturating_sub(repairing), plan.slots);
+    plan.slots = repair_slots;
+    by_copies.iter().for_each(|shard| plan.attempt(shard, Plan::repair));
+    plan.slots = other_slots.saturating_sub(repair_slots - plan.slots);
+    by_copies.iter().for_each(|shard| plan.attempt(shard, Plan::mend));
     if !plan.is_held {
         plan.make_space();
         view.shards.iter().for_each(|shard| plan.attempt(shard, Plan::spread));
@@ -177,6 +182,13 @@ impl<'a> Plan<'a> {
             && targets.all(|node| self.layout.is_alive(*node))
     }
 
+    /// Whether a shard's move replaces a missing node. That is assumed while its voters are unknown.
+    fn may_be_repair(&self, shard: &ShardView) -> bool {
+        let is_replaced =
+            |node: &NodeId| !self.layout.is_alive(*node) && !shard.record.replicas.contains(node);
+        shard.voters.is_empty() || shard.voters.iter().any(is_replaced)
+    }
+
     /// Whether a shard may take a move that can wait. A shard that lacks a replica does not.
     fn is_at_rest(&self, shard: &ShardView) -> bool {
         shard.is_settled
@@ -203,7 +215,11 @@ impl<'a> Plan<'a> {
                 && layout.is_sound(record.shard, *node)
                 && !record.replicas.contains(node)
         });
-        let reason = failed.map(Reason::Failed).or(returned.map(Reason::Returned))?;
+        let unfit = record.replicas.iter().copied().find(|node| {
+            let refuses = !layout.is_sound(record.shard, *node) || layout.has_disk_alarm(*node);
+            refuses && layout.is_alive(*node) && !voters.contains(node)
+        });
+        let reason = failed.or(unfit).map(Reason::Failed).or(returned.map(Reason::Returned))?;
         let is_kept = voters.contains(&record.preferred) && layout.is_alive(record.preferred);
         let preferred = if is_kept { record.preferred } else { layout.best_leader(&voters)? };
         layout.has_majority(&voters).then_some(Move {
@@ -227,10 +243,7 @@ impl<'a> Plan<'a> {
         let misplaced = replicas.iter().copied().filter(|node| !layout.is_active(*node));
         let misplaced =
             misplaced.min_by_key(|node| (Reverse(layout.duty(*node)), layout.is_alive(*node), *node));
-        self.shrink(shard)
-            .or_else(|| self.evict(shard, misplaced?))
-            .or_else(|| self.repair(shard))
-            .or_else(|| self.grow(shard))
+        self.shrink(shard).or_else(|| self.evict(shard, misplaced?)).or_else(|| self.grow(shard))
     }
 
     fn move_from(&self, shard: &ShardView, node: NodeId, duty: Duty, room: Room) -> Option<ShardRecord> {
@@ -258,18 +271,24 @@ impl<'a> Plan<'a> {
 
     /// Rebuilds a lost node's replica. Without a target the replica stays, because its node may return.
     fn repair(&self, shard: &ShardView) -> Option<Move> {
-        let mut replicas = shard.record.replicas.iter().copied();
-        let lost = replicas.find(|node| self.layout.presence(*node) == Presence::Lost && !self.is_held)?;
-        Some(Move {
-            record: self.move_from(shard, lost, Duty::Full, Room::Required)?,
-            reason: Reason::Lost(lost),
+        let replicas = &shard.record.replicas;
+        let is_lost =
+            |node: &NodeId| self.layout.presence(*node) == Presence::Lost && self.layout.is_active(*node);
+        let lost = replicas.iter().copied().find(is_lost).filter(|_| shard.is_settled && !self.is_held)?;
+        // A shard with a replica to spare drops the lost one instead.
+        self.shrink(shard).or_else(|| {
+            let record = self.move_from(shard, lost, Duty::Full, Room::Required)?;
+            Some(Move { record, reason: Reason::Lost(lost) })
         })
     }
 
     /// Adds a replica. A single replica gets two at once, because two voters tolerate no failure.
     fn grow(&self, shard: &ShardView) -> Option<Move> {
         let mut replicas = shard.record.replicas.clone();
-        let goal = (replicas.len() + 1).max(3).min(shard.wanted());
+        // In an outage, only an operator's number counts, and not a client's request.
+        let wanted =
+            if self.is_held { usize::try_from(self.view.copies).unwrap_or(1) } else { shard.wanted() };
+        let goal = (replicas.len() + 1).max(3).min(wanted);
         while replicas.len() < goal
             && let Some(target) =
                 self.layout.target(shard, &replicas, Duty::Full, room_to_grow(self.view, replicas.len()))
@@ -286,13 +305,18 @@ impl<'a> Plan<'a> {
         let (layout, replicas) = (&self.layout, &shard.record.replicas);
         // Dropping the replica of a node that has just returned would look like an unfinished repair.
         let is_returning = |node: &NodeId| layout.presence(*node) == Presence::Returning;
-        if replicas.len() <= shard.wanted() || !self.view.may_shrink || replicas.iter().any(is_returning) {
+        if replicas.len() <= shard.wanted()
+            || !self.view.may_shrink
+            || self.is_held
+            || replicas.iter().any(is_returning)
+        {
             return None;
         }
         let spare = replicas.iter().copied().min_by_key(|node| {
             (
-                Reverse(layout.duty(*node)),
+                layout.duty(*node) != Duty::Leaving,
                 layout.is_sound(shard.record.shard, *node),
+                layout.is_active(*node),
                 !layout.is_too_full(*node),
                 layout.zone_conflicts(&without(shard, *node)),
                 (!shard.removed.contains(node), shard.added.contains(node)),
@@ -305,7 +329,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Moves replicas off the nodes that are too full: first those that keep their spread over zones, and of these the
-    /// largest.
+    /// largest. A shard gives its spread up only if that frees a noticeable part of the disk.
     fn make_space(&mut self) {
         let view = self.view;
         for node in view.nodes.iter().map(|node| node.node) {
@@ -314,10 +338,16 @@ impl<'a> Plan<'a> {
                 let moves = held.filter(|shard| self.is_at_rest(shard)).filter_map(|shard| {
                     Some((shard, self.move_from(shard, node, Duty::Full, Room::Required)?))
                 });
-                let best = moves.min_by_key(|(shard, moved)| {
-                    let conflicts = |record: &ShardRecord| self.layout.zone_conflicts(&record.replicas);
-                    (conflicts(moved) > conflicts(&shard.record), Reverse(self.layout.bytes(moved.shard)))
-                });
+                let conflicts = |record: &ShardRecord| self.layout.zone_conflicts(&record.replicas);
+                let narrows =
+                    |shard: &ShardView, moved: &ShardRecord| conflicts(moved) > conflicts(&shard.record);
+                let best = moves
+                    .filter(|(shard, moved)| {
+                        !narrows(shard, moved) || self.layout.is_large_on(moved.shard, node)
+                    })
+                    .min_by_key(|(shard, moved)| {
+                        (narrows(shard, moved), Reverse(self.layout.bytes(moved.shard)))
+                    });
                 let Some((shard, record)) = best else { break };
                 self.slots -= 1;
                 self.record(shard, Move { record, reason: Reason::Space(node) });

@@ -17,12 +17,14 @@ pub enum Shortage {
     Nodes,
     /// The other nodes' disks would be too full.
     Space,
+    /// The other nodes do not report their disks.
+    Reports,
 }
 
 /// A reason why shards do not have their copies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The node's replicas are rebuilt when the repair delay has passed.
+    /// The node's replicas are rebuilt when the repair delay has passed, and the repairs before them have finished.
     Delay {
         /// The unreachable node.
         node: NodeId,
@@ -96,6 +98,7 @@ pub fn obstacles(view: &ClusterView) -> Vec<Obstacle> {
         let replicas = shard.record.replicas.len();
         if replicas < shard.wanted()
             && let Some(shortage) = shortage(&layout, shard, room_to_grow(view, replicas))
+            && shortage != Shortage::Reports
             && (shortage == Shortage::Space || shard.copies > view.copies.min(USUAL_COPIES))
         {
             found.push(Obstacle::TooFew {
@@ -113,13 +116,13 @@ fn check_missing(view: &ClusterView, layout: &Layout<'_>, missing: &NodeView, fo
     let (node, is_lost) = (missing.node, missing.presence == Presence::Lost);
     let shortages: Vec<Option<Shortage>> =
         held_by(view, layout, node).map(|shard| shortage(layout, shard, Room::Required)).collect();
-    for cause in [None, Some(Shortage::Nodes), Some(Shortage::Space)] {
+    for cause in [None, Some(Shortage::Nodes), Some(Shortage::Space), Some(Shortage::Reports)] {
         let replicas = shortages.iter().filter(|shortage| **shortage == cause).count();
         found.extend(match cause {
             _ if replicas == 0 => None,
-            None => (!is_lost).then_some(Obstacle::Delay { node, replicas }),
+            None => Some(Obstacle::Delay { node, replicas }),
             // A cluster without a spare node is common, and must be able to restart one without this report.
-            Some(Shortage::Nodes) if !is_lost => None,
+            Some(Shortage::Nodes | Shortage::Reports) if !is_lost => None,
             Some(shortage) => Some(Obstacle::Stranded { node, replicas, shortage }),
         });
     }
@@ -136,13 +139,12 @@ fn held_by<'a>(
     })
 }
 
-/// Returns why no node can take another replica of the shard, if that is so. A disk that was not measured yet is no
-/// obstacle.
+/// Returns why no node can take another replica of the shard, if that is so.
 fn shortage(layout: &Layout<'_>, shard: &ShardView, room: Room) -> Option<Shortage> {
-    let mut spare = layout.spare_nodes(&shard.record, Duty::Full).peekable();
-    if spare.peek().is_none() {
-        return Some(Shortage::Nodes);
-    }
-    let is_full = |node| !layout.is_disk_unknown(node) && !layout.has_room(&shard.record, node, room);
-    spare.all(is_full).then_some(Shortage::Space)
+    let causes = layout.spare_nodes(&shard.record, Duty::Full).map(|node| match node {
+        _ if layout.has_room(&shard.record, node, room) => None,
+        _ if layout.is_disk_unknown(node) && !layout.has_disk_alarm(node) => Some(Shortage::Reports),
+        _ => Some(Shortage::Space),
+    });
+    causes.collect::<Option<Vec<_>>>().map(|causes| causes.into_iter().max().unwrap_or(Shortage::Nodes))
 }

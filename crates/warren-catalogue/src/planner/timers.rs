@@ -17,8 +17,11 @@ use super::view::{ClusterView, Disk, NodeView, Presence};
 pub const DEFAULT_REPAIR_DELAY: Duration = Duration::from_secs(15 * 60);
 /// Time after which an unreachable node is replaced as a metadata voter, and moves to it are cancelled.
 const FAILED_AFTER: Duration = Duration::from_secs(30);
-/// How long a lost node must be back before it gets its share again.
+/// How long a node must be back before its absence ends, so that one which crashes at every start is still repaired. A
+/// lost node gets its share again after this time.
 const STEADY_AFTER: Duration = Duration::from_secs(10);
+/// Before a node is lost, that time is at most the repair delay divided by this.
+const STEADY_DIVISOR: u32 = 60;
 /// The interval at which an absence is recorded, in seconds. A new leader loses less than this.
 const RECORD_INTERVAL_S: u64 = 60;
 /// The most time that one step counts. A longer one was a pause of this node, in which it observed nothing.
@@ -39,7 +42,7 @@ pub struct Timers {
 #[derive(Debug, Default)]
 struct NodeTimer {
     absent: Duration,
-    /// How long a lost node has been back.
+    /// How long the node has been back.
     back: Duration,
 }
 
@@ -115,14 +118,14 @@ impl Timers {
         let delay = self.repair_delay;
         let is_lost = |timer: &NodeTimer| delay.is_some_and(|delay| timer.absent >= delay);
         if node.is_alive() {
-            let returning = self.absences.get_mut(&node.node).filter(|timer| is_lost(timer));
-            let is_returning = returning.is_some_and(|timer| {
-                timer.back += elapsed;
-                timer.back < STEADY_AFTER
-            });
-            node.presence = if is_returning { Presence::Returning } else { Presence::Running };
-            if !is_returning {
+            node.presence = Presence::Running;
+            let Some(timer) = self.absences.get_mut(&node.node) else { return };
+            let brief = (delay.unwrap_or_default() / STEADY_DIVISOR).min(STEADY_AFTER);
+            timer.back += elapsed;
+            if timer.back >= if is_lost(timer) { STEADY_AFTER } else { brief } {
                 self.absences.remove(&node.node);
+            } else if is_lost(timer) {
+                node.presence = Presence::Returning;
             }
             return;
         }

@@ -29,6 +29,8 @@ pub struct DiskUsage {
     pub used: u64,
     /// The space that the node can still use.
     pub free: u64,
+    /// The free space below which the node raises its disk alarm.
+    pub reserved: u64,
     /// The size of each replica on the node.
     pub replicas: BTreeMap<ShardId, u64>,
     /// The size of the replicas that were just deleted. The store frees their space later.
@@ -63,6 +65,8 @@ pub struct NodeView {
     pub halted: Vec<ShardId>,
     /// The node's disk.
     pub disk: Disk,
+    /// Whether the node has a disk alarm, and so refuses new replicas.
+    pub has_disk_alarm: bool,
 }
 
 impl NodeView {
@@ -77,6 +81,7 @@ impl NodeView {
             sound: true,
             halted: Vec::new(),
             disk: Disk::Unlimited,
+            has_disk_alarm: false,
         }
     }
 

@@ -22,10 +22,11 @@ const FAULT_TOLERANT_VOTERS_MIN: usize = 3;
 #[must_use]
 pub fn metadata_voters(view: &ClusterView, current: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let is_lost = |node: &NodeView| node.presence == Presence::Lost;
-    let is_repaired = view.nodes.iter().any(is_lost) && Layout::new(view).outage().is_none();
+    let is_held = view.nodes.iter().any(is_lost) && Layout::new(view).outage().is_some();
+    let is_repaired = |node: &NodeView| is_lost(node) && !(is_held && current.contains(&node.node));
     let staying = view.nodes.iter().filter(|node| node.duty != Duty::Leaving);
     let (mut eligible, mut reserve): (Vec<&NodeView>, Vec<&NodeView>) =
-        staying.partition(|node| node.duty == Duty::Full && !(is_repaired && is_lost(node)));
+        staying.partition(|node| node.duty == Duty::Full && !is_repaired(node));
     let has_failed = |node: &NodeView| node.presence >= Presence::Failed;
     let missing = FAULT_TOLERANT_VOTERS_MIN.saturating_sub(eligible.len());
     if !eligible.is_empty() && (view.copies > 1 || reserve.len() >= missing) {

@@ -59,11 +59,10 @@ pub(super) fn replicas(
         return Ok(());
     }
     let has_its_number = |shard: &Shard| shard.members.len() as u64 == shard.wanted_copies;
-    // The plan has warned of missing nodes and space, and the setting stands without them.
-    if let Some(reason) = wait_for_shards(&api, *wait, has_its_number)? {
-        eprintln!("warning: {reason}");
+    match wait_for_shards(&api, *wait, has_its_number)? {
+        Some(reason) => Err(Failure::Unfinished(format!("the number is set, but {reason}"))),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Waits until every shard is settled and `is_done`. Returns the explanation if the moves end before that.
@@ -92,7 +91,7 @@ pub(crate) fn wait_for_shards(
                     return Ok(None);
                 } else if last_move.elapsed() >= STALL_TIME {
                     return Ok(Some(format!(
-                        "{subject} wait for nodes or for disk space; `warren doctor` has the details"
+                        "{subject} are not moving, for example for lack of nodes or disk space; `warren doctor` has the details"
                     )));
                 } else if is_late {
                     return Err(Failure::Unfinished(format!(

@@ -37,10 +37,12 @@ pub(super) fn moved(shared: &Shared, shard: &ShardView, moved: &Move) {
             ("repairing a replica", format!("{} has been unreachable for {delay_s} s", name(node)))
         }
         Reason::Returned(node) => ("cancelling a move", format!("{} has returned", name(node))),
-        Reason::Failed(node) => ("cancelling a move", format!("{} has failed", name(node))),
+        Reason::Failed(node) => ("cancelling a move", format!("{} has failed or cannot take it", name(node))),
         Reason::Leaving(node) => ("moving a replica", format!("{} is leaving the cluster", name(node))),
         Reason::Drained(node) => ("moving a replica", format!("{} is drained", name(node))),
-        Reason::Space(node) => ("freeing a disk", format!("the disk of {} is over 85% full", name(node))),
+        Reason::Space(node) => {
+            ("freeing a disk", format!("the disk of {} is over 85% full or close to its alarm", name(node)))
+        }
         Reason::Zones => ("moving a replica", "that spreads the replicas over more zones".to_owned()),
         Reason::Balance => ("moving a replica", "that evens out the nodes' numbers of replicas".to_owned()),
         Reason::TooFew => ("adding a replica", format!("it has {} of {}", before.len(), shard.copies)),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -12,9 +13,14 @@ use warren_types::{GroupId, NodeId, ShardId};
 use crate::blocking;
 use crate::context::Shared;
 use crate::kind;
+use crate::membership::placement_state::Measurement;
 use crate::replication::wire::{Malformed, Reader};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a request waits for a new measurement.
+const MEASURE_TIMEOUT: Duration = Duration::from_millis(200);
+/// A node measures again only after this many times the duration of its last measurement.
+const REST_FACTOR: u32 = 20;
 /// The interval between measurements.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How long a report is used while its node does not send another.
@@ -40,8 +46,11 @@ impl Disks {
     /// Adds the disks to `view`. It measures them first if the reports are old.
     pub(super) async fn fill(&mut self, shared: &Arc<Shared>, view: &mut ClusterView) {
         self.reports.retain(|node, report| view.is_alive(*node) && report.at.elapsed() < REPORT_LIFETIME);
+        let is_complete =
+            view.nodes.iter().all(|node| !node.is_alive() || self.reports.contains_key(&node.node));
+        let interval = if is_complete { INTERVAL } else { 2 * REQUEST_TIMEOUT };
         // A single node has nowhere to move a replica.
-        if view.nodes.len() > 1 && self.measured.is_none_or(|measured| measured.elapsed() >= INTERVAL) {
+        if view.nodes.len() > 1 && self.measured.is_none_or(|measured| measured.elapsed() >= interval) {
             self.measured = Some(Instant::now());
             let alive = view.nodes.iter().filter(|node| node.is_alive()).map(|node| node.node);
             let requests = alive.map(|node| async move { (node, request(shared, node).await) });
@@ -71,7 +80,7 @@ impl Disks {
 
 async fn request(shared: &Arc<Shared>, node: NodeId) -> Option<Disk> {
     if node == shared.options.node {
-        return tokio::time::timeout(REQUEST_TIMEOUT, measure(shared)).await.ok()?.map(Disk::Measured);
+        return measure(shared).await.map(Disk::Measured);
     }
     match shared.peers.call(node, GroupId::METADATA, kind::DISK_USAGE, Bytes::new(), REQUEST_TIMEOUT).await {
         Ok(response) => decode(response).ok().map(Disk::Measured),
@@ -81,23 +90,33 @@ async fn request(shared: &Arc<Shared>, node: NodeId) -> Option<Disk> {
     }
 }
 
-/// Measures this node's disk. A hung disk blocks only one thread, because further calls return `None`.
+/// Measures this node's disk. If that is slow, it returns the last measurement, and the next call gets the new one. A
+/// hung disk blocks only one thread.
 async fn measure(shared: &Arc<Shared>) -> Option<DiskUsage> {
-    let measuring = Arc::clone(&shared.placement.measuring).lock_owned();
-    let measuring = tokio::time::timeout(REQUEST_TIMEOUT, measuring).await.ok()?;
-    let store = shared.store.clone();
-    let shards: Vec<ShardId> = shared.groups.all().iter().filter_map(|group| group.id.shard()).collect();
-    let usage = blocking(move || {
-        let _measuring = measuring;
-        let replicas = shards.into_iter().map(|shard| (shard, store.shard_bytes(shard))).collect();
-        Some(DiskUsage {
-            used: store.used_bytes().ok()?,
-            free: store.free_bytes().ok()?,
-            replicas,
-            deleted: 0,
-        })
-    });
-    usage.await.ok()?
+    let last = || {
+        let last = shared.placement.measurement.lock().clone();
+        last.filter(|last| last.at.elapsed() < REPORT_LIFETIME)
+    };
+    // With very many queues, counting their bytes must not keep a thread busy.
+    let is_due = last().is_none_or(|last| last.at.elapsed() >= last.duration * REST_FACTOR);
+    if is_due && let Ok(measuring) = Arc::clone(&shared.placement.measuring).try_lock_owned() {
+        let shared = Arc::clone(shared);
+        let update = blocking(move || {
+            let (_measuring, store, started) = (measuring, &shared.store, Instant::now());
+            let shards = shared.groups.all().into_iter().filter_map(|group| group.id.shard());
+            let replicas = shards.map(|shard| (shard, store.shard_bytes(shard))).collect();
+            let (used, free) = (store.used_bytes().ok()?, store.free_bytes().ok()?);
+            let reserved = shared.placement.reserved_bytes.load(Ordering::Relaxed);
+            let usage = DiskUsage { used, free, reserved, replicas, deleted: 0 };
+            shared.placement.measurement.lock().replace(Measurement {
+                usage,
+                at: Instant::now(),
+                duration: started.elapsed(),
+            })
+        });
+        let _late = tokio::time::timeout(MEASURE_TIMEOUT, tokio::spawn(update)).await;
+    }
+    last().map(|last| last.usage)
 }
 
 /// Handles the request of [`Disks::fill`].
@@ -109,13 +128,18 @@ pub(crate) async fn handle(shared: &Arc<Shared>) -> Result<Bytes, CallError> {
 
 fn encode(usage: &DiskUsage) -> Bytes {
     let replicas = usage.replicas.iter().flat_map(|(shard, bytes)| [u64::from(shard.0), *bytes]);
-    [usage.used, usage.free].into_iter().chain(replicas).flat_map(u64::to_le_bytes).collect()
+    [usage.used, usage.free, usage.reserved].into_iter().chain(replicas).flat_map(u64::to_le_bytes).collect()
 }
 
 fn decode(response: Bytes) -> Result<DiskUsage, Malformed> {
-    let count = (response.len() / 16).saturating_sub(1);
+    let count = response.len().saturating_sub(24) / 16;
     let mut reader = Reader::new(response, "disk usage");
-    let mut usage = DiskUsage { used: reader.u64()?, free: reader.u64()?, ..DiskUsage::default() };
+    let mut usage = DiskUsage {
+        used: reader.u64()?,
+        free: reader.u64()?,
+        reserved: reader.u64()?,
+        ..DiskUsage::default()
+    };
     for _ in 0..count {
         let shard = u32::try_from(reader.u64()?).map_err(|_| Malformed("shard of a disk usage"))?;
         usage.replicas.insert(ShardId(shard), reader.u64()?);
@@ -130,7 +154,7 @@ mod tests {
 
     fn usage(replicas: &[(u32, u64)]) -> DiskUsage {
         let replicas = replicas.iter().map(|(shard, bytes)| (ShardId(*shard), *bytes)).collect();
-        DiskUsage { used: 7, free: u64::MAX, replicas, deleted: 0 }
+        DiskUsage { used: 7, free: u64::MAX, reserved: 9, replicas, deleted: 0 }
     }
 
     #[test]
@@ -138,7 +162,7 @@ mod tests {
         let usage = usage(&[(1, 5), (u32::MAX, u64::MAX)]);
         let bytes = encode(&usage);
         assert_eq!(decode(bytes.clone()), Ok(usage));
-        for length in (0..bytes.len()).filter(|length| length % 16 != 0 || *length == 0) {
+        for length in (0..bytes.len()).filter(|length| length % 16 != 8 || *length == 8) {
             assert!(decode(bytes.slice(..length)).is_err(), "{length}");
         }
     }

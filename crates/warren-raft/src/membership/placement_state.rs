@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
-use warren_catalogue::planner::{Demand, Obstacle};
+use warren_catalogue::planner::{Demand, DiskUsage, Obstacle};
 use warren_types::{NodeId, ShardId};
 
 /// The number of decisions that wait for a subscriber. One pass can change the number of copies of every shard.
@@ -34,12 +35,23 @@ pub struct PlacementReport {
     pub demands: Arc<BTreeMap<ShardId, Demand>>,
 }
 
+/// A measurement of this node's disk.
+#[derive(Clone)]
+pub(crate) struct Measurement {
+    pub(crate) usage: DiskUsage,
+    pub(crate) at: Instant,
+    pub(crate) duration: Duration,
+}
+
 pub(crate) struct SharedPlacement {
     /// Empty unless this node is the metadata leader.
     pub(crate) report: Mutex<PlacementReport>,
     pub(crate) decisions: broadcast::Sender<Decision>,
     /// Held while a thread measures the disk.
     pub(crate) measuring: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) measurement: Mutex<Option<Measurement>>,
+    /// The free space below which this node raises its disk alarm.
+    pub(crate) reserved_bytes: AtomicU64,
 }
 
 impl Default for SharedPlacement {
@@ -48,6 +60,8 @@ impl Default for SharedPlacement {
             report: Mutex::default(),
             decisions: broadcast::Sender::new(DECISIONS_MAX),
             measuring: Arc::default(),
+            measurement: Mutex::default(),
+            reserved_bytes: AtomicU64::default(),
         }
     }
 }

@@ -157,6 +157,7 @@ mod tests {
             sound: true,
             halted: Vec::new(),
             disk: Disk::Unlimited,
+            has_disk_alarm: false,
         };
         let views: Vec<NodeView> = (1..).zip(nodes).map(view).collect();
         replaced_nodes(&views, |node| Some(nodes[usize::try_from(node.0).unwrap() - 1].0))

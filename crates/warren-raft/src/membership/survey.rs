@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use warren_catalogue::planner::{ClusterView, Demand, Presence, RequestScan, Timers};
+use warren_catalogue::planner::{ClusterView, Demand, RequestScan, Timers};
 use warren_catalogue::{Feature, ShardRecord};
 use warren_proto::catalogue::PlacementRecord;
-use warren_types::{Conditions, GroupId, NodeId, ShardId};
+use warren_proto::standby::Role;
+use warren_types::{Condition, Conditions, GroupId, NodeId, ShardId};
 
 use crate::context::Shared;
 use crate::membership::change;
@@ -17,6 +18,8 @@ use crate::membership::disks::Disks;
 const VOTERS_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of steps in which one pass of the metadata leader reads queues.
 const SCAN_STEPS_MAX: usize = 16;
+/// Work that grows with the number of queues is repeated only after this many times its duration.
+const REST_FACTOR: u32 = 20;
 
 /// Describes the cluster from the catalogue and the peers' heartbeats, without a request.
 pub(super) fn current_view(shared: &Shared) -> ClusterView {
@@ -24,6 +27,8 @@ pub(super) fn current_view(shared: &Shared) -> ClusterView {
     for node in &mut view.nodes {
         let conditions = shared.conditions_of(node.node).map(Conditions::of_running_replicas);
         node.sound = conditions.is_some_and(Conditions::is_sound);
+        node.has_disk_alarm =
+            conditions.is_some_and(|now| now.has(Condition::LowDisk) || now.has(Condition::RefusesEntries));
         node.halted = shared.halted_on(node.node).into_iter().filter_map(|group| group.shard()).collect();
     }
     for shard in &mut view.shards {
@@ -42,7 +47,11 @@ pub(crate) async fn view_with_copies(
         scan.step(&shared.catalogue.read(), copies);
         tokio::task::yield_now().await;
     }
-    let demands = scan.demands(&shared.catalogue.read());
+    let mut demands = scan.demands(&shared.catalogue.read());
+    // A standby gets the approval from its primary.
+    if shared.catalogue.read().role() != Role::Primary {
+        demands.values_mut().for_each(|demand| demand.waiting = None);
+    }
     let mut view = current_view(shared);
     let record = shared.catalogue.read().placement().cloned().unwrap_or_default();
     let approve = |(shard, demand): (&ShardId, &Demand)| {
@@ -61,6 +70,8 @@ pub(super) struct Survey {
     pub(super) demands: Arc<BTreeMap<ShardId, Demand>>,
     /// The catalogue's revision that `demands` are complete for.
     demands_revision: Option<u64>,
+    /// The time before which `demands` are not computed again.
+    demands_due: Instant,
     scan: RequestScan,
     disks: Disks,
     /// The actual voters of the shards that are not settled.
@@ -75,6 +86,7 @@ impl Survey {
             timers: Timers::new(record, repair_delay),
             demands: Arc::default(),
             demands_revision: None,
+            demands_due: Instant::now(),
             scan: RequestScan::default(),
             disks: Disks::default(),
             voters: BTreeMap::new(),
@@ -110,9 +122,14 @@ impl Survey {
                 {
                     return basis;
                 }
+                let started = Instant::now();
+                if started < self.demands_due {
+                    return None;
+                }
                 let is_current = self.scan.step(&catalogue, catalogue.copies());
                 if is_current || step == SCAN_STEPS_MAX {
                     self.demands = Arc::new(self.scan.demands(&catalogue));
+                    self.demands_due = started + started.elapsed() * REST_FACTOR;
                     self.demands_revision = is_current.then(|| catalogue.revision());
                     return basis.filter(|_| is_current);
                 }
@@ -126,9 +143,7 @@ impl Survey {
         let moving: Vec<ShardId> =
             view.shards.iter().filter(|shard| !shard.is_settled).map(|shard| shard.record.shard).collect();
         self.voters.retain(|shard, _| moving.contains(shard));
-        // The voters matter only if a node is missing, or has just returned.
-        let is_calm = view.nodes.iter().all(|node| node.presence == Presence::Running);
-        if !is_calm && self.voters_asked.is_none_or(|asked| asked.elapsed() >= VOTERS_INTERVAL) {
+        if !moving.is_empty() && self.voters_asked.is_none_or(|asked| asked.elapsed() >= VOTERS_INTERVAL) {
             self.voters_asked = Some(Instant::now());
             let requests = moving.iter().map(|shard| change::query_voters(shared, GroupId::from(*shard)));
             self.voters =

@@ -33,6 +33,8 @@ struct Machine {
     halted: Vec<ShardId>,
     /// The disk space that other programs use.
     ballast: u64,
+    /// The free space below which it has a disk alarm.
+    reserved: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -109,6 +111,7 @@ impl Model {
             is_sound: true,
             halted: Vec::new(),
             ballast: 0,
+            reserved: 0,
         });
     }
 
@@ -141,7 +144,8 @@ impl Model {
         let replicas: BTreeMap<ShardId, u64> = held.map(|shard| (shard.record.shard, shard.bytes)).collect();
         let used =
             self.machines[usize::try_from(node.0).unwrap() - 1].ballast + replicas.values().sum::<u64>();
-        DiskUsage { used, free: DISK_BYTES.saturating_sub(used), replicas, deleted: 0 }
+        let reserved = self.machines[usize::try_from(node.0).unwrap() - 1].reserved;
+        DiskUsage { used, free: DISK_BYTES.saturating_sub(used), reserved, replicas, deleted: 0 }
     }
 
     /// A new metadata leader knows only the record.
@@ -157,6 +161,7 @@ impl Model {
             presence: if machine.is_up { Presence::Running } else { Presence::Unreachable },
             sound: machine.is_sound,
             halted: machine.halted.clone(),
+            has_disk_alarm: self.disk(NodeId(id)).free < machine.reserved,
             disk: if machine.is_up { Disk::Measured(self.disk(NodeId(id))) } else { Disk::Unknown },
         };
         let shard = |shard: &Shard| {

@@ -237,3 +237,11 @@ fn a_removed_node_cannot_rejoin_and_the_last_full_node_cannot_be_drained() {
     assert_eq!(catalogue.node(NodeId(3)).unwrap().duty, Duty::Drained);
     assert_eq!(Catalogue::decode(&catalogue.encode()).unwrap().encode(), catalogue.encode());
 }
+
+#[test]
+fn a_shard_that_shrinks_drops_a_dead_replica_before_a_drained_one() {
+    let mut model = Model::new(5, 1, &[1, 2, 3, 4, 5]);
+    (model.node(3).is_up, model.node(4).duty, model.node(5).duty) = (false, Duty::Drained, Duty::Drained);
+    model.converge();
+    assert_eq!((model.load(3), model.sizes()), (0, vec![3]));
+}

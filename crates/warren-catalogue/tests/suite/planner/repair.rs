@@ -23,7 +23,7 @@ fn a_node_that_returns_within_the_delay_causes_no_repair() {
         model.node(5).is_up = false;
         assert_eq!(model.pass(DELAY_S - 5), []);
         model.node(5).is_up = true;
-        assert_eq!(model.converge(), []);
+        assert_eq!(model.pass(10), []);
         model.change_leader();
     }
 }
@@ -115,4 +115,42 @@ fn without_a_spare_node_the_replicas_stay_until_one_joins() {
     model.add(None);
     assert_eq!(model.converge().len(), 6);
     assert_eq!(model.loads(), [6, 6, 0, 6]);
+}
+
+#[test]
+fn a_node_that_crashes_at_every_start_is_repaired() {
+    let mut model = Model::balanced("-----", 15);
+    for _ in 0..4 {
+        model.node(5).is_up = true;
+        model.step(2);
+        model.node(5).is_up = false;
+        model.pass(DELAY_S / 3);
+    }
+    assert_eq!(model.load(5), 0);
+}
+
+#[test]
+fn a_repair_does_not_wait_for_other_moves() {
+    let mut model = Model::balanced("-----", 15);
+    model.add(None);
+    model.is_copying = false;
+    assert_eq!(model.converge().len(), 2);
+    model.node(5).is_up = false;
+    assert_eq!(model.pass(DELAY_S + 60)[0].reason, Reason::Lost(NodeId(5)));
+    assert!(
+        matches!(model.obstacles()[..], [Obstacle::Delay { node: NodeId(5), .. }]),
+        "the others are waiting"
+    );
+}
+
+#[test]
+fn an_outage_gives_no_vote_back_to_a_lost_node_and_holds_a_clients_request() {
+    let mut model = Model::new(5, 2, &[1, 2, 3, 4, 5]);
+    (model.copies, model.node(5).is_up) = (5, false);
+    model.pass(DELAY_S);
+    (model.node(4).is_up, model.shards[0].request) = (false, 6);
+    let voters = ids(&[1, 2, 3]).into_iter().collect();
+    assert_eq!(metadata_voters(&model.view(0), &voters), voters);
+    model.add(None);
+    assert_eq!(model.converge(), []);
 }

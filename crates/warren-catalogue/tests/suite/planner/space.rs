@@ -74,3 +74,33 @@ fn a_removal_prefers_nodes_with_room_and_waits_if_a_replica_fits_nowhere() {
         [Obstacle::Stranded { node: NodeId(3), replicas: 1, shortage: Shortage::Space }]
     );
 }
+
+#[test]
+fn a_high_alarm_threshold_lowers_both_limits_and_an_alarm_cancels_a_move() {
+    let mut model = with_bytes(Model::balanced("----", 8), 4);
+    (model.node(1).ballast, model.node(1).reserved) = (44 * PERCENT, 30 * PERCENT);
+    model.is_copying = false;
+    let moves = model.converge();
+    assert_eq!((moves.len(), moves[0].reason), (1, Reason::Space(NodeId(1))));
+    let target = moves[0].record.replicas[2];
+    model.node(usize::try_from(target.0).unwrap()).reserved = DISK_BYTES;
+    assert_eq!(model.converge()[0].reason, Reason::Failed(target));
+}
+
+#[test]
+fn a_shard_keeps_its_zones_unless_it_frees_space() {
+    let mut model = Model::balanced("aabc", 4);
+    model.node(4).ballast = 90 * PERCENT;
+    assert_eq!(model.converge(), []);
+    model.shards[2].bytes = 2 * PERCENT;
+    assert_eq!(Vec::from_iter(model.converge().iter().map(|moved| moved.record.shard)), [ShardId(3)]);
+}
+
+#[test]
+fn balance_never_fills_a_disk_up_to_a_fuller_one() {
+    let mut model = with_bytes(Model::new(4, 2, &[1, 2, 3]), 4);
+    for (node, percent) in [(1, 73), (2, 73), (3, 88), (4, 88)] {
+        model.node(node).ballast = percent * PERCENT;
+    }
+    assert_eq!(model.converge(), []);
+}

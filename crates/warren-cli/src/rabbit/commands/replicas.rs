@@ -77,8 +77,13 @@ pub(crate) fn grow_to_count(line: &CommandLine, node: &Target) -> Result<Output,
 pub(crate) fn add_member(line: &CommandLine, node: &Target) -> Result<Output, CommandError> {
     let (queue, name) = change_member(line, node, "add")?;
     if !queue.members.contains(&name) {
-        let count = u32::try_from(queue.members.len() + 1).unwrap_or(u32::MAX);
-        wait_for_copies(line, node, &queue.shard.into_iter().collect(), count)?;
+        let is_done = |shard: &Shard| shard.shard != queue.shard || shard.members.contains(&name);
+        if wait_for_shards(&node.api, line.timeout_s().unwrap_or(TIMEOUT_S), is_done)?.is_some() {
+            return Err(CommandError::failed(format!(
+                "The queue asks for one more replica, but {name} has not got it, because of its zone, its disk space or a \
+                 replica that `delete_member` has yet to drop. `warren shards` shows the replicas."
+            )));
+        }
     }
     Ok(Output::Done)
 }

@@ -13,7 +13,7 @@ use crate::server::listeners::{Listener, deadline};
 const NODE_CERTIFICATE_FORMAT: u32 = 12;
 /// The same for `corrupt_saved_messages`.
 const SAVED_MESSAGES_FORMAT: u32 = 12;
-/// The same for the problems of repairs and of the numbers of copies.
+/// The same for the problems of the numbers of copies. During a repair, the cluster is degraded anyway.
 const COPIES_FORMAT: u32 = 12;
 
 pub(crate) fn local_findings(admin: &Operator, listeners: &[Listener], is_suspended: bool) -> Findings {
@@ -50,9 +50,10 @@ pub(crate) fn local_findings(admin: &Operator, listeners: &[Listener], is_suspen
             findings.add_on_node(kinds::CORRUPT_SAVED_MESSAGES, &name, format!("{file} on {name}"));
         }
     }
-    if admin.log_formats().enabled >= COPIES_FORMAT {
-        let now_ms = unix_ms(SystemTime::now());
-        admin.copy_problems().iter().for_each(|problem| problem.check(now_ms, &mut findings));
+    for problem in admin.copy_problems() {
+        if problem.is_about_repair() || admin.log_formats().enabled >= COPIES_FORMAT {
+            problem.check(unix_ms(SystemTime::now()), &mut findings);
+        }
     }
     findings
 }
