@@ -14,6 +14,7 @@ from .definitions import Place, binding, exchange, queue, random_document, some
 
 RECORDING = Path(__file__).parents[2] / "protocols/compare/recordings/api.json.xz"
 LISTS = ("queues", "exchanges", "bindings", "policies", "parameters")
+SAFEGUARDS = ("dead letters no longer go", "overflow is no longer reject-publish")
 KEYLESS = {"source": "post", "destination": "jobs", "destination_type": "queue"}
 
 
@@ -49,11 +50,16 @@ def test_diff_is_empty_after_apply(place, seed):
         http(place.node, "PUT", f"/vhosts/{place.vhost}", {"default_queue_type": "quorum"})
     for _ in range(6):
         document, flags, before = random_document(rng), rng.choice(["", "--prune"]), place.export()
+        force = ""
         if not summary(document) <= summary(before):
             place("diff", document, flags, status=1)
-            place("apply", document, f"--dry-run {flags}")
+            shown = place("apply", document, f"--dry-run {flags}")
             assert place.export() == before
-        place.converge(document, flags)
+            # The queues are empty, so only a lost safeguard needs --force.
+            force = "--force" if any(text in shown.out for text in SAFEGUARDS) else ""
+            assert ("--force" in shown.err) == bool(force), shown
+        place("apply", document, f"{flags} {force}")
+        assert place("diff", document, flags).out.startswith("no differences\n")
         after = place.export()
         assert summary(document) == summary(after) if flags else summary(document) <= summary(after)
         assert place("apply", document, flags).out == "no differences\n"
@@ -104,7 +110,10 @@ def test_no_intermediate_state_drops_messages(place):
     place.publish("jobs", 10)
     cap = {"name": "cap", "pattern": "jobs", "definition": {"max-length": 4}}
     place.converge({"queues": [queue("jobs", overflow="reject-publish")], "policies": [cap]})
-    place.converge({"queues": [queue("jobs")]}, "--prune")
+    refusal = place("apply", {"queues": [queue("jobs")]}, "--prune", status=1).err
+    assert ("no longer reject-publish" in refusal, "the length limit" in refusal) == (True, False), refusal
+    place("apply", {"queues": [queue("jobs")]}, "--prune --force")
+    assert place("diff", {"queues": [queue("jobs")]}, "--prune").out == "no differences\n"
     assert len(place.client.get_all(1, "jobs")) == 10
 
 
