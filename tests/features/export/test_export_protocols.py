@@ -115,15 +115,17 @@ class Clients:
                     1, "amq.topic", text(rng), body(rng), **properties_091(rng)
                 )
                 sender.store(message_10(rng))
+                content, headers = body(rng), some(rng, note=text(rng), persistent="true")
                 self.stomp.publish(
-                    "/topic/from.stomp", body(rng), **some(rng, note=text(rng), persistent="true")
+                    "/topic/from.stomp", content, **headers, **{"content-length": len(content)}
                 )
                 optional = some(
-                    rng, correlation=rng.randbytes(4), response_topic="re/ply", content_type=text(rng)
+                    rng, correlation_data=rng.randbytes(4), response_topic="re/ply", content_type=text(rng)
                 )
                 writer.store("from/mqtt", body(rng), qos=1, user=[("k", text(rng))] * 2, **optional)
                 batch = Batch.of([message_10(rng), message_10(rng)], GZIP)
-                producer.store(message_10(rng), b"not AMQP" + body(rng), batch, filters=["a", "b", None])
+                producer.store(message_10(rng), b"not AMQP" + body(rng), filters=["a", None])
+                producer.store(batch)
         return 4 * ROUNDS, 8 * ROUNDS
 
     def consume(self, queued, logged):

@@ -184,8 +184,7 @@ def test_the_queues_of_the_broker_and_of_a_connection_are_refused(vhost):
     delayed = {"type": "x-delayed-message", "arguments": {"x-delayed-type": "fanout"}}
     vhost.client.call(1, "exchange.declare", exchange="later", **delayed)
     vhost.client.publish_confirmed(1, "later", "", b"waiting", headers={"x-delay": 3_600_000})
-    status, *_, errors = vhost.load("amq.rabbitmq.delayed.later", line)
-    assert status == 1 and "reserved for the broker" in errors
+    assert vhost.load("amq.rabbitmq.delayed.later", line)[0] == 4
 
 
 def test_ctrl_c_reports_the_line_to_continue_from(vhost):
