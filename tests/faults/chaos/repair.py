@@ -82,8 +82,8 @@ def _expect_confirms(world: World) -> None:
     history, since = world.history, time.monotonic()
 
     def probe() -> bool:
-        recent = {message for message, (at, _, _) in list(history.published.items()) if at > since}
-        recent &= set(history.confirmed)
+        recent = {message for message, (at, _, _) in history.published.copy().items() if at > since}
+        recent &= history.confirmed.copy().keys()
         idle = set(world.queues) - {one.queue for one in list(history.deliveries) if one.message in recent}
         assert not idle, sorted(idle)
         return True
