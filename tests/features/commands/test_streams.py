@@ -169,8 +169,7 @@ def test_deleting_a_super_stream_spares_other_queues_and_streams(client, node, r
         ("add_super_stream s --max-length-bytes lots", 64, "--max-length-bytes"),
         ("set_stream_retention_policy s 7D", 69, "set_policy"),
         ("restart_stream s --preferred-leader-node n1", 69, "cannot restart"),
-        ("add_replica s n2", 69, "places replicas automatically"),
-        ("delete_replica s n2", 69, "places replicas automatically"),
+        ("transfer_leadership s n2", 69, "places replicas automatically"),
     ],
 )
 def test_invalid_options_and_unsupported_commands_fail_with_a_reason(run, line, status, reason):
