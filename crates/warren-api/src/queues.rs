@@ -55,6 +55,8 @@ objects! {
         pub messages_ungrouped?: u64,
         /// The time since the oldest ready message arrived, in milliseconds. Null if no message is ready.
         pub oldest_message_age_ms: Option<u64>,
+        /// How long messages have recently waited for their first delivery. Absent without such deliveries.
+        pub delivery_wait?: DeliveryWait,
         /// Number of consumers.
         pub consumers?: u64,
         /// Messages that are ready, unacknowledged or waiting for a retry.
@@ -145,6 +147,22 @@ objects! {
         pub incoming?: Vec<Value>,
         /// Always empty, as in RabbitMQ's `basic` rates mode. Absent in lists.
         pub deliveries?: Vec<Value>,
+    }
+
+    /// The time from a message's arrival in a queue to its first delivery, over the last one to two minutes.
+    pub struct DeliveryWait {
+        /// Number of first deliveries in that period.
+        pub deliveries: u64,
+        /// The median, in milliseconds.
+        pub p50_ms: u64,
+        /// The 90th percentile, in milliseconds.
+        pub p90_ms: u64,
+        /// The 95th percentile, in milliseconds.
+        pub p95_ms: u64,
+        /// The 99th percentile, in milliseconds.
+        pub p99_ms: u64,
+        /// The longest wait, in milliseconds.
+        pub max_ms: u64,
     }
 
     /// Erlang's garbage collection statistics.

@@ -457,7 +457,8 @@ mod tests {
                 while let Some(line) = lines.next_if(|line| !line.starts_with('#')) {
                     let of = line.split([' ', '{']).next().unwrap();
                     let parts = ["_bucket", "_sum", "_count"].map(|part| format!("{name}{part}"));
-                    let is_part = kind == "histogram" && parts.iter().any(|part| part == of);
+                    let is_part =
+                        matches!(kind, "histogram" | "summary") && parts.iter().any(|part| part == of);
                     assert!(of == name || is_part, "{line} is no {name}");
                 }
             }

@@ -549,6 +549,29 @@ pub struct Detail {
     pub unacked_growth: i64,
     /// The same for the messages that wait for a retry.
     pub retrying_growth: i64,
+    /// How long the recent deliveries have waited.
+    pub waits: DeliveryWaits,
+}
+
+/// How long a queue's messages have recently waited for their first delivery. All fields are 0 without such deliveries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct DeliveryWaits {
+    /// The number of deliveries that the percentiles describe.
+    pub deliveries: u64,
+    /// The median, in milliseconds.
+    pub p50_ms: u64,
+    /// The 90th percentile.
+    pub p90_ms: u64,
+    /// The 95th percentile.
+    pub p95_ms: u64,
+    /// The 99th percentile.
+    pub p99_ms: u64,
+    /// The longest wait.
+    pub max_ms: u64,
+    /// The number of deliveries since `deliveries` was last 0.
+    pub total_deliveries: u64,
+    /// The sum of their waits.
+    pub total_ms: u64,
 }
 
 counters! {

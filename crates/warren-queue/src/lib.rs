@@ -23,6 +23,7 @@ mod positions;
 mod queue;
 mod rate_limiter;
 mod read;
+mod recent_waits;
 mod scheduler;
 mod session;
 mod shard;

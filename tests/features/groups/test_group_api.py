@@ -329,6 +329,38 @@ def test_the_leader_exports_age_pause_groups_and_wait_times(declare):
     assert increase('bucket{le="0.025"}') == 0
 
 
+@pytest.mark.parametrize(
+    ("arguments", "durable"), [({}, True), ({}, False), ({"x-queue-type": "quorum"}, True), (GROUPED, True)]
+)
+def test_a_queue_reports_the_waits_of_its_first_deliveries(declare, arguments, durable):
+    queue, unused = declare(arguments, durable), declare(arguments, durable)
+    started = now_ms()
+    queue.publish("a")
+    time.sleep(0.1)
+    assert "delivery_wait" not in queue.read()
+    first = queue.next_message()
+    longest = now_ms() - started + 1
+    queue.client.send(1, "basic.reject", delivery_tag=first.delivery_tag, requeue=True)
+    assert queue.next_message().redelivered
+    wait = queue.read()["delivery_wait"]
+    ms = wait["max_ms"]
+    assert 90 <= ms <= longest
+    assert wait == {"deliveries": 1, "p50_ms": ms, "p90_ms": ms, "p95_ms": ms, "p99_ms": ms, "max_ms": ms}
+    listed = {one["name"]: one.get("delivery_wait") for one in queue.node.http("/api/queues")}
+    assert (listed[queue.name], listed[unused.name]) == (wait, None)
+
+    labels = f'vhost="/",queue="{queue.name}"'
+    for path, prefix in [("per-object", "warren"), ("detailed?family=queue_metrics", "warren_detailed")]:
+        page, name = metrics(queue.leader, f"/metrics/{path}"), f"{prefix}_queue_delivery_wait_seconds"
+        for quantile in "0.5", "0.9", "0.95", "0.99", "1":
+            assert page[f'{name}{{{labels},quantile="{quantile}"}}'] == ms / 1000
+        assert (page[f"{name}_count{{{labels}}}"], page[f"{name}_sum{{{labels}}}"]) == (1, ms / 1000)
+    assert not [
+        one for one in metrics(unused.leader, "/metrics/per-object") if "wait" in one and unused.name in one
+    ]
+    assert not [one for one in metrics(queue.leader, "/metrics") if "delivery_wait" in one]
+
+
 def test_a_conflicting_policy_is_reported(declare):
     queue = declare({"x-max-priority": 5})
     assert "policy_conflict" not in queue.read()

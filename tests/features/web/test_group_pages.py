@@ -76,6 +76,16 @@ def test_groups_are_sorted_and_filtered(desk, jobs):
     expect(column(page, "key")).to_have_text(["able"])
 
 
+def test_the_page_of_a_queue_shows_how_long_its_deliveries_have_waited(desk, jobs):
+    jobs.publish("acme")
+    page = desk.open(jobs.route, "jobs")
+    expect(page.get_by_text("Oldest ready message")).to_be_visible()
+    fact = page.locator(".facts div", has_text="Delivery wait")
+    expect(fact).to_have_count(0)
+    assert jobs.client.get(1, "jobs")
+    expect(fact).to_contain_text(re.compile(r"\d (ms|s) p95 .* · p99 "))
+
+
 def test_a_group_is_paused_limited_and_purged(desk, jobs):
     jobs.publish("acme", 3)
     page = desk.open(f"{jobs.route}?tab=groups", "jobs")

@@ -32,7 +32,7 @@ pub use warren_catalogue::{
 pub use warren_message::to_table as properties_table;
 pub use warren_proto::catalogue::{AlterQueue, OldDeclaration, Subject};
 pub use warren_proto::operate::{Export, Exported, UnshippedMessage};
-pub use warren_proto::session::{Detail, QueueCounters};
+pub use warren_proto::session::{DeliveryWaits, Detail, QueueCounters};
 pub use warren_proto::stream::{
     Activity as StreamActivity, ActivityRequest as StreamFilter, Consumer as StreamConsumerInfo,
     Owner as StreamOwner, Publisher as StreamPublisherInfo, Reference as StreamReference,

@@ -62,6 +62,13 @@ export function duration(ms) {
   return words.join(" ");
 }
 
+/** Like `duration`, with fractions of a second.
+ * @param {number} ms */
+export function latency(ms) {
+  if (ms < 1000) return `${ms} ms`;
+  return ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : duration(ms);
+}
+
 /** @param {number | null | undefined} ms since the Unix epoch */
 export function time(ms) {
   if (!ms) return UNKNOWN;

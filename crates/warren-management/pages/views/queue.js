@@ -3,7 +3,7 @@
 
 import { html, nothing } from "../vendor/lit-html/lit-html.js";
 import { ApiError, ONLY_NEW, send } from "../core/api.js";
-import { bytes, change, count, duration, formatValue, plural, rate } from "../core/format.js";
+import { bytes, change, count, duration, formatValue, latency, plural, rate } from "../core/format.js";
 import { historyTtl, purgeInBatches, trackDeletion, trackPurge } from "../core/history.js";
 import { canBrowse, isReadOnly } from "../core/role.js";
 import { exchangeInPath, href, path } from "../core/route.js";
@@ -175,6 +175,7 @@ export function queue(context) {
         ["Unacked", count(queue.messages_unacknowledged)],
         ...waitingFacts(queue),
         ["Oldest ready message", duration(queue.oldest_message_age_ms)],
+        ...deliveryWaitFacts(queue.delivery_wait),
         ...(queue.group_by ? [/** @type {[string, string]} */ (["Groups", count(queue.groups)])] : []),
         ["Message bytes", bytes(queue.message_bytes)],
         ["Consumers", count(queue.consumers)],
@@ -249,3 +250,11 @@ const members = ({ leader, members, online }) =>
   members.length > 1
     ? html`${leader ? html`leader <b>${leader}</b>` : state("bad", "no leader")}, ${online.length < members.length ? state("warn", `${online.length} of ${members.length} replicas online`) : `${members.length} replicas`}`
     : html`on ${leader ?? members[0]}`;
+
+/** @param {{ deliveries: number, p50_ms: number, p95_ms: number, p99_ms: number } | undefined} wait
+ * @returns {[string, unknown][]} */
+function deliveryWaitFacts(wait) {
+  if (!wait) return [];
+  const help = `Time from arrival to first delivery, for ${plural(wait.deliveries, "message")} in the last one to two minutes`;
+  return [["Delivery wait (median)", html`<span title=${help}>${latency(wait.p50_ms)} <span class="steady">p95 ${latency(wait.p95_ms)} · p99 ${latency(wait.p99_ms)}</span></span>`]];
+}

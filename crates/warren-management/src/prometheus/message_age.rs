@@ -1,6 +1,8 @@
 //! Metrics of how long messages wait, and of the pauses and message groups that make them wait.
 
-use warren_broker::admin::{QueueInfo, WaitTimes};
+use std::fmt::Write as _;
+
+use warren_broker::admin::{DeliveryWaits, QueueInfo, WaitTimes};
 
 use super::Page;
 use super::global::seconds;
@@ -27,6 +29,8 @@ pub(super) fn write_per_queue(
     });
     let help = "Time since the oldest ready message arrived, or 0 if no message is ready.";
     page.formatted_gauge(&format!("{prefix}_queue_oldest_message_age_seconds"), help, ages);
+    let active = known().filter(|(_, detail)| detail.waits.deliveries > 0);
+    write_delivery_waits(page, prefix, active.map(|(queue, detail)| (label(queue), detail.waits)));
     let paused = known().map(|(queue, detail)| (label(queue), detail.is_paused.into()));
     page.rows(&format!("{prefix}_queue_paused"), "1 while the queue is paused.", paused);
     let parked = known().map(|(queue, detail)| (label(queue), detail.parked.total().messages));
@@ -36,6 +40,28 @@ pub(super) fn write_per_queue(
     let groups = grouped.map(|(queue, detail)| (label(queue), detail.groups));
     let help = "Message groups in a queue that has `x-group-by`.";
     page.rows(&format!("{prefix}_queue_groups"), help, groups);
+}
+
+fn write_delivery_waits(
+    page: &mut Page,
+    prefix: &str,
+    queues: impl Iterator<Item = (String, DeliveryWaits)>,
+) {
+    let name = format!("{prefix}_queue_delivery_wait_seconds");
+    let help = "Time from a message's arrival to its first delivery, over the last one to two minutes. Absent without such deliveries.";
+    page.write_header(&name, help, "summary");
+    for (labels, waits) in queues {
+        let DeliveryWaits { p50_ms, p90_ms, p95_ms, p99_ms, max_ms, total_deliveries, total_ms, .. } = waits;
+        for (quantile, ms) in
+            [("0.5", p50_ms), ("0.9", p90_ms), ("0.95", p95_ms), ("0.99", p99_ms), ("1", max_ms)]
+        {
+            // Writing to a string cannot fail.
+            let _infallible =
+                writeln!(page.0, "{name}{{{labels},quantile=\"{quantile}\"}} {}", ms_as_seconds(ms));
+        }
+        let _infallible = writeln!(page.0, "{name}_sum{{{labels}}} {}", ms_as_seconds(total_ms));
+        let _infallible = writeln!(page.0, "{name}_count{{{labels}}} {total_deliveries}");
+    }
 }
 
 fn ms_as_seconds(ms: u64) -> String {

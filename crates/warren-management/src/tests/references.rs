@@ -46,7 +46,7 @@ fn the_http_api_reference_lists_every_route() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_reference_lists_every_warren_metric() {
-    // Some metrics have a series only with a standby, a backup, a limit, a link, a duplicate or a health issue.
+    // Some metrics have a series only with a standby, a backup, a limit, a link, a duplicate, a delivery or a health issue.
     let node = TestNode::start().await;
     let (_standby, operator) = (node.start_standby().await, node.operator());
     let backup = operator.call("POST", "/api/warren/backups", json!({})).await;
@@ -64,6 +64,8 @@ async fn the_metrics_reference_lists_every_warren_metric() {
     for _ in 0..2 {
         node.client("guest").call("POST", "/api/exchanges/%2F/amq.default/publish", duplicate.clone()).await;
     }
+    let get = json!({ "count": 1, "ackmode": "ack_requeue_false", "encoding": "auto" });
+    node.client("guest").call("POST", "/api/queues/%2F/unique/get", get).await;
     operator.call("PUT", "/api/warren/nodes/warren@a/settings", json!({ "memory_high_watermark": 1 })).await;
     eventually(async || {
         let page = node.metrics(View::PerObject).await;

@@ -6,7 +6,8 @@ use warren_types::{Message, Position, QueueId, RequestId, SessionId, Subscriptio
 
 use super::wire::{MAX_ITEMS, check_length, check_limit, decode_short_str, malformed};
 use super::{
-    Counts, DeleteOutcome, Delivery, Detail, Envelope, LeaderFrame, SessionResponse, SubscribeOutcome,
+    Counts, DeleteOutcome, Delivery, DeliveryWaits, Detail, Envelope, LeaderFrame, SessionResponse,
+    SubscribeOutcome,
 };
 use crate::DecodeError;
 use crate::convert::{Context, OmitDefault, Wire};
@@ -254,7 +255,10 @@ wire_structs! {
         loaded, loaded_bytes, capacity, head_timestamp, active_at as active_at_ms, is_paused,
         oldest_ready_at as oldest_ready_at_ms, groups, ungrouped, dead_letters, retrying, held_groups, held,
         is_polled, dead_letters_on_expiry, oldest_delivery_ms, slowest_ack_ms, looping_number, looping_redeliveries,
-        priorities, parked, evicted, ready_growth, unacked_growth, retrying_growth
+        priorities, parked, evicted, ready_growth, unacked_growth, retrying_growth, waits via OmitDefault
+    }
+    DeliveryWaits <=> wire::DeliveryWaits {
+        deliveries, p50_ms, p90_ms, p95_ms, p99_ms, max_ms, total_deliveries, total_ms
     }
 }
 

@@ -261,6 +261,16 @@ fn every_kind_of_leader_frame_survives_a_round_trip() {
             ready_growth: -37,
             unacked_growth: 38,
             retrying_growth: 39,
+            waits: super::DeliveryWaits {
+                deliveries: 40,
+                p50_ms: 41,
+                p90_ms: 42,
+                p95_ms: 43,
+                p99_ms: 44,
+                max_ms: 45,
+                total_deliveries: 46,
+                total_ms: 47,
+            },
         },
     };
     for response in [

@@ -7,6 +7,7 @@ use warren_proto::shard::PublishKey;
 use warren_types::UnixMillis;
 
 use super::{Allowance, Cache, ConsumerKey, Get, Holder, Queue, Ready, body_size, size_of};
+use crate::recent_waits::Histogram;
 use crate::{DeathReason, WaitTimes};
 
 /// The deliveries of one flush.
@@ -19,6 +20,8 @@ pub(crate) struct DeliveryBatch<'a> {
     pub(crate) gets: Vec<(Get, Option<Delivery>, u64)>,
     /// The host's histogram, to which first deliveries are added.
     pub(crate) wait_times: &'a mut WaitTimes,
+    /// The same waits, for the queue's own percentiles.
+    pub(crate) queue_waits: &'a mut Histogram,
     pub(crate) early: Allowance,
 }
 
@@ -127,7 +130,9 @@ impl Queue {
             self.redeliveries.annotations().apply(position, &mut ready.message);
             self.redeliveries.count_redelivery(position, now);
         } else if !self.settings.holds_records {
-            batch.wait_times.record(now.0.saturating_sub(ready.since.0));
+            let wait_ms = now.0.saturating_sub(ready.since.0);
+            batch.wait_times.record(wait_ms);
+            batch.queue_waits.record(wait_ms);
         }
         // The home node returns this much credit.
         let size = ready.message.size() as u64;

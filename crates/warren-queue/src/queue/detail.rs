@@ -1,7 +1,7 @@
 //! The statistics of a queue that appear only in listings.
 
 use warren_message::Properties;
-use warren_proto::session::Detail;
+use warren_proto::session::{DeliveryWaits, Detail};
 use warren_types::parking::Parked;
 use warren_types::{Position, UnixMillis};
 
@@ -55,6 +55,7 @@ impl Queue {
             // These outlast the queue's state, so the host adds them.
             parked: Parked::default(),
             evicted: 0,
+            waits: DeliveryWaits::default(),
             ready_growth,
             unacked_growth,
             retrying_growth,

@@ -31,7 +31,8 @@ const COMMITTED_ONLY: [&str; 2] = ["x-mqtt-publish-qos", ON_DUPLICATE];
 pub(super) struct Uncommitted {
     /// The publishes that have the last positions of the default lane.
     delivered: VecDeque<PublishKey>,
-    candidates: VecDeque<(PublishKey, Message)>,
+    /// Each with the time of its arrival.
+    candidates: VecDeque<(PublishKey, Message, UnixMillis)>,
 }
 
 /// What the host's limits leave for one queue's early deliveries.
@@ -54,13 +55,13 @@ impl Queue {
 
     /// Makes a message that was just admitted to the default lane a candidate, if it qualifies. Returns true if so.
     #[inline]
-    pub(crate) fn offer_early(&mut self, key: PublishKey, message: &Message) -> bool {
+    pub(crate) fn offer_early(&mut self, key: PublishKey, message: &Message, now: UnixMillis) -> bool {
         let qualifies = self.delivers_early()
             && self.ready() + self.inventory.admitted() <= CANDIDATES_MAX
             && (self.inventory.admitted() == 1 || self.inventory.admitted_bytes() <= CANDIDATES_MAX_BYTES)
             && !Properties::new(&message.properties).has_any_header(&COMMITTED_ONLY);
         if qualifies {
-            self.uncommitted.get_or_insert_default().candidates.push_back((key, message.clone()));
+            self.uncommitted.get_or_insert_default().candidates.push_back((key, message.clone(), now));
         }
         qualifies
     }
@@ -93,12 +94,12 @@ impl Queue {
             return None;
         }
         let uncommitted = self.uncommitted.as_deref_mut()?;
-        let (key, message) = uncommitted.candidates.pop_front()?;
+        let (key, message, since) = uncommitted.candidates.pop_front()?;
         uncommitted.delivered.push_back(key);
         (allowance.messages, allowance.bytes) = (allowance.messages - 1, allowance.bytes - size);
         self.finish_admission(LaneId::DEFAULT, &message);
         self.append(self.lanes.default_lane().next, message, now, true, cache);
-        Some((self.lanes.get_mut(LaneId::DEFAULT).pop()?, key))
+        Some((Ready { since, ..self.lanes.get_mut(LaneId::DEFAULT).pop()? }, key))
     }
 
     /// Whether a delivered message has yet to be proposed.
@@ -123,7 +124,7 @@ impl Queue {
             return false;
         };
         let is_delivered = delivered.pop_front_if(|first| *first == key).is_some();
-        candidates.pop_front_if(|(first, _)| *first == key);
+        candidates.pop_front_if(|(first, ..)| *first == key);
         if delivered.is_empty() && candidates.is_empty() {
             self.uncommitted = None;
         }

@@ -387,7 +387,7 @@ impl HostLeader {
             };
             let is_candidate = may_deliver_early
                 && lane == LaneId::DEFAULT
-                && queue.offer_early(PublishKey { session, seq }, message);
+                && queue.offer_early(PublishKey { session, seq }, message, now);
             let needs_serving = (has_state_to_store || is_candidate) && !queue.hosting.is_touched();
             let has_message_keys = queue.settings.has_message_keys;
             is_keyed |= has_message_keys;

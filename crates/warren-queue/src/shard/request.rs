@@ -256,7 +256,10 @@ impl HostLeader {
             }
             SessionRequest::List => {
                 let in_use = self.queues.values().map(|queue| queue.counts_at(now));
-                let list = self.metrics.inherited().add_to_list(in_use.chain(self.idle.list()).collect());
+                let mut list = self.metrics.inherited().add_to_list(in_use.chain(self.idle.list()).collect());
+                for counts in &mut list {
+                    counts.detail.waits = self.metrics.recent_waits.of(counts.queue, now);
+                }
                 Some(SessionResponse::List(self.histories.parking().add_to_list(list)))
             }
             SessionRequest::Browse { queue, after, max_messages } => {
@@ -285,7 +288,8 @@ impl HostLeader {
         let counts = self.counts_for_info(now, id, uses, directory);
         match counts.or_else(|| self.exists(id, directory).then(|| empty_counts(id))) {
             Some(counts) => {
-                let counts = self.histories.parking().add_to(self.metrics.inherited().add_to(counts));
+                let mut counts = self.histories.parking().add_to(self.metrics.inherited().add_to(counts));
+                counts.detail.waits = self.metrics.recent_waits.of(id, now);
                 SessionResponse::Info(Box::new(counts))
             }
             None => SessionResponse::NoQueue,

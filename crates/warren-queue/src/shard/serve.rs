@@ -51,7 +51,8 @@ impl HostLeader {
             early,
             consumers: Vec::new(),
             gets: Vec::new(),
-            wait_times: self.metrics.wait_times_mut(),
+            wait_times: &mut self.metrics.wait_times,
+            queue_waits: &mut self.metrics.recent_waits.pending,
         };
         if queue.take_read_timeout(now) || (self.phase.is_taking_over() && queue.consumers.has_gets()) {
             // Only consumers may get the expired messages that are kept below, and only for a short time.
@@ -140,6 +141,7 @@ impl HostLeader {
             }
             self.sessions.send(get.session, request::get_reply(get.request, delivery, remaining), outputs);
         }
+        self.metrics.recent_waits.assign(id, now);
         queue.store_deaths();
         if queue.has_side_lanes() {
             self.drive_side_lanes(id, outputs);

@@ -6,6 +6,7 @@ use warren_types::{QueueSettings, UnixMillis};
 use super::HostLeader;
 use super::inherited::InheritedCounters;
 use crate::queue::Queue;
+use crate::recent_waits::RecentWaits;
 use crate::{DeathCounts, DeathReason, WaitTimes};
 
 /// Totals over the queues of one type.
@@ -112,7 +113,8 @@ pub(super) struct Metrics {
     /// Counters of deleted and idle queues.
     retained: TotalsByType,
     inherited: InheritedCounters,
-    wait_times: WaitTimes,
+    pub(super) wait_times: WaitTimes,
+    pub(super) recent_waits: RecentWaits,
 }
 
 impl Metrics {
@@ -151,10 +153,6 @@ impl Metrics {
 
     pub(super) fn inherited_mut(&mut self) -> &mut InheritedCounters {
         &mut self.inherited
-    }
-
-    pub(super) fn wait_times_mut(&mut self) -> &mut WaitTimes {
-        &mut self.wait_times
     }
 }
 

@@ -12,6 +12,7 @@ mod delayed;
 mod delayed_retry;
 mod deletion;
 mod delivery;
+mod delivery_waits;
 mod diagnostics;
 mod early_delivery;
 mod expiring;

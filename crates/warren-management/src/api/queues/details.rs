@@ -1,7 +1,7 @@
 //! The memory, storage and consumer statistics of a queue. Erlang-specific statistics are reported as 0.
 
-use warren_api::{GarbageCollection, Queue, Rate};
-use warren_broker::admin::{Detail, QueueInfo};
+use warren_api::{DeliveryWait, GarbageCollection, Queue, Rate};
+use warren_broker::admin::{DeliveryWaits, Detail, QueueInfo};
 use warren_types::dates::DateFormat;
 
 use crate::stats::age_ms;
@@ -29,6 +29,7 @@ pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
         held,
         parked,
         evicted,
+        waits,
         ..
     } = detail;
     let ready_bytes = queue.ready_bytes.unwrap_or_default();
@@ -48,6 +49,9 @@ pub(crate) fn add(described: &mut Queue, queue: &QueueInfo) {
     described.consumer_utilisation = described.consumer_capacity;
     described.head_message_timestamp = Some(head_timestamp);
     described.oldest_message_age_ms = age_ms(oldest_ready_at);
+    let DeliveryWaits { deliveries, p50_ms, p90_ms, p95_ms, p99_ms, max_ms, .. } = waits;
+    described.delivery_wait =
+        (deliveries > 0).then_some(DeliveryWait { deliveries, p50_ms, p90_ms, p95_ms, p99_ms, max_ms });
     let is_grouped = queue.group_by.is_some() || held_groups > 0;
     described.groups = is_grouped.then_some(groups);
     described.groups_held = is_grouped.then_some(held_groups);
