@@ -1,19 +1,24 @@
 """The files for Compose, Kubernetes and Helm say what they must, are what Kubernetes takes, and agree."""
 
+import base64
 import json
 import os
+import re
 import shutil
 import subprocess
 import tomllib
+import urllib.error
+import urllib.request
 from pathlib import Path
 
 import jsonschema
 import kubernetes_validate
 import pytest
 import yaml
+from kit import metrics
 from kit import standby as pairs
 from kit.certificates import Authority
-from kit.cluster import free_port
+from kit.cluster import Cluster, free_port
 from kit.http import http
 from kit.wait import eventually
 
@@ -135,6 +140,50 @@ def test_monitors_made_for_rabbitmq_find_each_pod_once():
         and any(port["name"] == "prometheus" for port in one["spec"]["ports"])
     ]
     assert found == ["warren-nodes"]
+
+
+def test_the_example_that_scales_workers_can_scrape_an_age_that_rises(render, binary, tmp_path):
+    page = (ROOT / "docs/production/kubernetes.md").read_text().split("## Scaling workers")[1]
+    monitor, scaler = documents(page.split("```yaml\n")[1].split("```")[0])
+    (endpoint,), (trigger,) = monitor["spec"]["endpoints"], scaler["spec"]["triggers"]
+    objects = named(render({}))
+    service = objects["Service/warren-nodes"]
+    assert monitor["spec"]["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items()
+    assert endpoint["port"] in [port["name"] for port in service["spec"]["ports"]]
+    rule = {"from": [{"namespaceSelector": {}}], "ports": [{"port": endpoint["port"]}]}
+    assert rule in objects["NetworkPolicy/warren"]["spec"]["ingress"]
+
+    cluster = Cluster(binary, tmp_path, size=1)
+    (node,) = cluster.nodes
+    # This is what the default requires of another host.
+    node.options += ["--metrics-login", "objects"]
+    url = f"http://127.0.0.1:{node.metrics_port}{endpoint['path']}"
+    login = {"Authorization": "Basic " + base64.b64encode(b"prometheus:p").decode()}
+
+    def age():
+        with urllib.request.urlopen(urllib.request.Request(url, headers=login), timeout=60) as response:
+            samples = metrics.parse(response.read().decode())
+        kept = re.compile(endpoint["metricRelabelings"][0]["regex"])
+        found = {
+            name: value
+            for name, labels, value in samples
+            if kept.fullmatch(name) and labels["queue"] == "jobs"
+        }
+        is_complete = set(re.findall(r"warren_\w+", trigger["metadata"]["query"])) <= found.keys()
+        return found["warren_queue_oldest_message_age_seconds"] if is_complete else -1
+
+    with cluster:
+        assert http(node, "PUT", "/users/prometheus", {"password": "p", "tags": "monitoring"})[0] == 201
+        assert http(node, "PUT", "/queues/%2F/jobs", {"durable": True})[0] == 201
+        eventually(lambda: age() == 0, "an unused queue has the age 0")
+        job = {"routing_key": "jobs", "properties": {}, "payload": "", "payload_encoding": "string"}
+        assert http(node, "POST", "/exchanges/%2F/amq.default/publish", job)[0] == 200
+        first = eventually(lambda: max(age(), 0), "the message has an age")
+        assert node.stop() == 0
+        cluster.start()
+        eventually(lambda: age() > first, "the age rises without a client, even under a new leader")
+        with pytest.raises(urllib.error.HTTPError, match="401"):
+            metrics.fetch(node, endpoint["path"])
 
 
 def plain(thing):
