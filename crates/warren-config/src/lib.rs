@@ -37,7 +37,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use warren_tls::server::{ClientCertificates, TlsFiles};
-use warren_types::DeduplicationScope;
+use warren_types::{DeduplicationScope, HeaderInterceptor};
 
 pub use self::components::*;
 pub use self::data_dir::DataDirectory;
@@ -407,6 +407,8 @@ fn read_all(reader: &mut Reader<'_>, host_name: &str, data_dir: &Path) -> (Serve
         guest_private_networks: reader.boolean("guest_private_networks")
             && !reader.is_set("guest_loopback_only"),
         max_message_size_bytes: reader.number("max_message_size_bytes", 1..=MESSAGE_SIZE_MAX_BYTES),
+        set_header_timestamp: header_interceptor(reader, "set_header_timestamp"),
+        set_header_routing_node: header_interceptor(reader, "set_header_routing_node"),
         consumer_timeout_ms: reader.number("consumer_timeout_ms", 0..=31_536_000_000),
         deduplication_scope: reader.choice(
             "deduplication_scope",
@@ -525,6 +527,11 @@ fn bootstrap_wait_ms(reader: &mut Reader<'_>) -> u64 {
     let is_clustered =
         SETTINGS.iter().any(|setting| is_cluster_setting(setting.key) && reader.is_set(setting.key));
     reader.number_or("bootstrap_wait_ms", 0..=3_600_000, if is_clustered { 2500 } else { 0 })
+}
+
+fn header_interceptor(reader: &mut Reader<'_>, key: &'static str) -> HeaderInterceptor {
+    use HeaderInterceptor::{IfAbsent, Off, Overwrite};
+    reader.choice(key, &[("off", Off), ("if-absent", IfAbsent), ("overwrite", Overwrite)], Off)
 }
 
 fn anonymous_login(reader: &mut Reader<'_>) -> Option<(String, String)> {

@@ -97,7 +97,12 @@ impl Claim {
     /// Returns `None` if this release cannot read the owner.
     pub(crate) fn identity(&self) -> Option<Identity> {
         let owner = records::read_owner(&self.owner)?;
-        Some(Identity { owner, name: self.connection_name.clone(), vhost: self.vhost.clone() })
+        Some(Identity {
+            owner,
+            name: self.connection_name.clone(),
+            vhost: self.vhost.clone(),
+            is_migration: false,
+        })
     }
 
     /// Returns the queue's virtual host if that is in this cluster.

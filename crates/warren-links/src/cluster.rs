@@ -39,12 +39,13 @@ pub(crate) struct Identity {
     pub(crate) name: String,
     /// The virtual host to use if a URI does not specify one.
     pub(crate) vhost: String,
+    pub(crate) is_migration: bool,
 }
 
 impl Identity {
     /// Returns the identity of a migration's link. Only a user with access to all messages can control a migration.
     pub(crate) fn of_migration(name: String, vhost: &str) -> Self {
-        Self { owner: Owner::Operator, name, vhost: vhost.to_owned() }
+        Self { owner: Owner::Operator, name, vhost: vhost.to_owned(), is_migration: true }
     }
 }
 
@@ -122,6 +123,7 @@ impl Cluster {
             // An in-process connection needs no heartbeats.
             heartbeat_s: 0,
             keeps_amqp10,
+            is_migration: identity.is_migration,
             ..Login::from_uri(uri, vhost, &identity.name)
         };
         Connection::open(self.local_stream(uri, identity)?, &login).await

@@ -195,8 +195,12 @@ impl DesiredLink {
                     status.set_failed(&format!("invalid definition: {errors}"));
                     return context.stop.cancelled().await;
                 };
-                let identity =
-                    Identity { owner, name: format!("Shovel {name}"), vhost: DEFAULT_VHOST.to_owned() };
+                let identity = Identity {
+                    owner,
+                    name: format!("Shovel {name}"),
+                    vhost: DEFAULT_VHOST.to_owned(),
+                    is_migration: false,
+                };
                 let id = parameter_id(shovel::COMPONENT, &vhost, &name);
                 let shovel = Shovel { id, generation, identity, vhost, name, value, definition };
                 let run = |context| shovel.run(&cluster, &status, context);

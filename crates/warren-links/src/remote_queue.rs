@@ -172,7 +172,7 @@ async fn connect(claim: &Claim, cluster: &Cluster) -> Result<Option<Connection>,
     match (connected, local_vhost) {
         // The owner was deleted or has lost access, and its queue would fill this cluster's disks.
         (Err(ClientError::Login(_)), Some(vhost)) => {
-            let operator = Identity { owner: Owner::Operator, name: identity.name, vhost };
+            let operator = Identity { owner: Owner::Operator, vhost, ..identity };
             cluster.connect_local(&AmqpUri::local(), &operator, false).await.map(Some)
         }
         (connected, _) => connected.map(Some),

@@ -18,7 +18,8 @@ pub fn without_mqtt_publish_time(message: &Message) -> Option<Message> {
     let properties = Properties::new(&message.properties);
     // Other publishers use the header too, and a stored message does not record its protocol. The MQTT conversion sets
     // these properties together. Dead-lettering moves the expiration to `x-death`.
-    let seconds = properties.timestamp().filter(|_| message.format != MessageFormat::AMQP_10)?;
+    let is_property = message.format != MessageFormat::AMQP_10 && !message.format.is_stamped();
+    let seconds = properties.timestamp().filter(|_| is_property)?;
     let is_from_mqtt = properties.app_id().is_some()
         && properties.delivery_mode().is_some()
         && properties.content_encoding().is_none_or(|encoding| encoding == "utf-8")

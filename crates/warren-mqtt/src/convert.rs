@@ -291,7 +291,7 @@ impl Received {
                 properties.correlation_id_bytes().map(Bytes::copy_from_slice);
         }
         if properties.headers_bytes().is_some() {
-            received.read_headers(&properties, &message.routing_key, version, sparkplug, now);
+            received.read_headers(&properties, message, version, sparkplug, now);
         }
         received
     }
@@ -299,7 +299,7 @@ impl Received {
     fn read_headers(
         &mut self,
         properties: &AmqpProperties<'_>,
-        routing_key: &ShortStr,
+        message: &Message,
         version: Version,
         sparkplug: Sparkplug,
         now: UnixMillis,
@@ -317,9 +317,9 @@ impl Received {
         // Trust the topic header only if it matches the routing key. Permissions were checked against the
         // key, and any AMQP or STOMP client can set this header.
         let has_this_key = |topic: &Bytes| {
-            [Sparkplug::Off, Sparkplug::On]
-                .into_iter()
-                .any(|sparkplug| topic::routing_key(topic, sparkplug).is_ok_and(|key| key == *routing_key))
+            [Sparkplug::Off, Sparkplug::On].into_iter().any(|sparkplug| {
+                topic::routing_key(topic, sparkplug).is_ok_and(|key| key == message.routing_key)
+            })
         };
         if let Some(topic) = text(TOPIC).filter(has_this_key) {
             self.topic = topic;
@@ -330,7 +330,9 @@ impl Received {
         };
         let exact = exact.inner();
         let mut left_s = None;
-        if let (Some(at), Ok(Some(ttl_ms))) = (number(PUBLISHED_AT), properties.expiration_ms()) {
+        // The TTL of another protocol's message does not start at its arrival if the message is delayed.
+        let published_at = number(PUBLISHED_AT).filter(|_| message.format != MessageFormat::STAMPED);
+        if let (Some(at), Ok(Some(ttl_ms))) = (published_at, properties.expiration_ms()) {
             let exact_s = exact.get("expiry").and_then(integer).and_then(|s| u32::try_from(s).ok());
             let ttl_ms = exact_s.map_or(ttl_ms, |seconds| u64::from(seconds) * 1000);
             let waited_ms = now.0.saturating_sub(u64::try_from(at).unwrap_or_default());

@@ -29,6 +29,10 @@ pub enum Feature {
     SessionOwners,
     /// A previous password that stays valid for a time.
     PasswordRotation,
+    /// Marking a message that has the time at which the broker received it.
+    Interceptors,
+    /// The policy key `member-placement-tag`.
+    PlacementTags,
     /// Delivering a message before its record is committed.
     EarlyDelivery,
     /// Sending an MQTT client its PUBCOMP before the session log records that the message is published.
@@ -54,6 +58,8 @@ impl Feature {
             | Self::LinkAdministrators
             | Self::SessionOwners
             | Self::PasswordRotation
+            | Self::Interceptors
+            | Self::PlacementTags
             | Self::EarlyDelivery
             | Self::EarlyPubcomp => 12,
         }

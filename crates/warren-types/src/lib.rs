@@ -42,8 +42,9 @@ pub use ids::{
     PositionRange, QueueHost, QueueId, RequestId, SessionId, ShardId, Slot, SubscriptionId, Term, UnixMillis,
 };
 pub use message::{
-    BODY_MAX_BYTES, DeliveryCounts, MIGRATION_PARAMETER, MIGRATION_REDELIVERED_HEADER, Message,
-    MessageFormat, NATIVE_MARKER_PROPERTY, PublishToken, STOP_AT_REFUSAL_PROPERTY, SessionPublish,
+    BODY_MAX_BYTES, DeliveryCounts, HeaderInterceptor, MIGRATION_PARAMETER, MIGRATION_PROPERTY,
+    MIGRATION_REDELIVERED_HEADER, Message, MessageFormat, NATIVE_MARKER_PROPERTY, PublishToken,
+    STOP_AT_REFUSAL_PROPERTY, SessionPublish,
 };
 pub use names::{NameError, ShortStr};
 pub use queue::{ExclusiveOwner, QueueSpec};

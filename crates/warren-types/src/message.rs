@@ -49,6 +49,12 @@ impl MessageFormat {
     /// Like [`Self::AMQP_091`], for an MQTT request or response. Its correlation ID is binary even if it looks like
     /// text. A node that does not know this tag still delivers the message.
     pub const MQTT_RPC: Self = Self(4);
+    /// Like [`Self::AMQP_091`], and the header `timestamp_in_ms` is the time at which the broker received the message.
+    pub const STAMPED: Self = Self(5);
+    /// Like [`Self::STAMPED`], for an MQTT message. Its expiry interval starts at that time.
+    pub const STAMPED_MQTT: Self = Self(6);
+    /// Both [`Self::STAMPED_MQTT`] and [`Self::MQTT_RPC`].
+    pub const STAMPED_MQTT_RPC: Self = Self(7);
 }
 
 impl MessageFormat {
@@ -57,6 +63,36 @@ impl MessageFormat {
     pub fn is_for_streams(self) -> bool {
         self == Self::CHUNK || self == Self::STORED_OFFSET
     }
+
+    /// Whether the body is the application's payload.
+    #[must_use]
+    pub fn has_plain_body(self) -> bool {
+        matches!(self, Self::AMQP_091 | Self::MQTT_RPC) || self.is_stamped()
+    }
+
+    /// Whether the message is an MQTT request or response.
+    #[must_use]
+    pub fn is_mqtt_rpc(self) -> bool {
+        matches!(self, Self::MQTT_RPC | Self::STAMPED_MQTT_RPC)
+    }
+
+    /// Whether the header `timestamp_in_ms` is the broker's, and not the publisher's.
+    #[must_use]
+    pub fn is_stamped(self) -> bool {
+        matches!(self, Self::STAMPED | Self::STAMPED_MQTT | Self::STAMPED_MQTT_RPC)
+    }
+}
+
+/// When the broker sets a header of an incoming message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HeaderInterceptor {
+    /// Never.
+    #[default]
+    Off,
+    /// Unless the publisher has set it.
+    IfAbsent,
+    /// Always.
+    Overwrite,
 }
 
 impl Message {
@@ -145,6 +181,9 @@ pub const MIGRATION_PARAMETER: &str = "internal_migration";
 /// The client property with which a migration asks for AMQP 1.0 messages unconverted over AMQP 0-9-1. Its value is the name
 /// of the header that marks them. The name is random, so that publishers cannot set it.
 pub const NATIVE_MARKER_PROPERTY: &str = "warren_native_marker";
+
+/// The client property with which a migration's link asks its own node not to apply the interceptors to its messages.
+pub const MIGRATION_PROPERTY: &str = "warren_migration";
 
 /// The client property with which `warren publish` asks the broker to nack every publish after one that is nacked or
 /// unroutable. A broker that can do so has a server property of the same name.

@@ -309,3 +309,21 @@ def test_unacknowledged_messages_come_first_and_a_rollback_keeps_deduplicated_on
     migrate(new, binary, "finish")
     assert [one.body for one in old.take(name)] == [b"0", b"1", b"2"]
     old.http("DELETE", f"/queues/%2F/{name}")
+
+
+def test_a_migrated_message_keeps_its_timestamp_although_the_new_cluster_overwrites_them(
+    binary, old, new, name
+):
+    (node,) = new.cluster.nodes
+    assert node.stop() == 0
+    node.options += ["--set-header-timestamp", "overwrite"]
+    new.cluster.start()
+    old.declare(name)
+    old.fill(name, b"old", timestamp=1)
+    migrate(new, binary, "start", *place(old))
+    client = new.connect()
+    client.consume(1, name)
+    assert client.deliveries(1)[0].content.properties["timestamp"] == 1
+    new.fill(name, b"new", timestamp=1)
+    assert client.deliveries(1)[0].content.properties["timestamp"] > 1
+    client.abort()

@@ -118,6 +118,7 @@ pub struct Client {
     certified_user: Result<String, LoginError>,
     local_user: Option<Principal>,
     link_vhost: Option<String>,
+    interception: publishing::interceptors::Interception,
     /// Closes the connection when its token expires.
     expiry: Option<AbortOnDropHandle<()>>,
     exceeds_limit: bool,
@@ -222,6 +223,7 @@ impl Client {
             certified_user,
             local_user,
             link_vhost,
+            interception: publishing::interceptors::Interception::new(broker, protocol),
             expiry: None,
             exceeds_limit,
             scheduler: Scheduler::default(),

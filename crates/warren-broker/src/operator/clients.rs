@@ -23,6 +23,7 @@ use super::admin::{AdminError, AfterGet, ConnectionInfo, FetchedMessageInfo, Par
 use super::node_requests::{close, list};
 use super::trace::{TracedAction, is_traced, send_trace};
 use crate::client::caller::{Caller, locked};
+use crate::client::publishing::interceptors::Interception;
 use crate::client::publishing::publisher::Publisher;
 use crate::client::publishing::router::Route;
 use crate::connections::delivery_counts::AMQP_091;
@@ -195,13 +196,14 @@ impl Operator {
     pub fn publish(&self, publish: PublishInfo) -> BoxFuture<'_, Result<bool, AdminError>> {
         Box::pin(async move {
             let PublishInfo { user, vhost, exchange, routing_key, properties, payload } = publish;
-            let message = Message {
+            let mut message = Message {
                 exchange: to_short_str("exchange", &exchange)?,
                 routing_key: to_short_str("routing key", &routing_key)?,
                 properties: from_table(&properties)?,
                 body: checked_size(&self.broker, payload)?,
                 format: MessageFormat::AMQP_091,
             };
+            Interception::new(&self.broker, crate::audit::Protocol::Http).apply(&self.broker, &mut message);
             let connections = &self.broker.clients;
             let caller = Caller {
                 client_id: Arc::from(""),

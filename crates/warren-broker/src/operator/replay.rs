@@ -132,7 +132,7 @@ pub(super) fn failure_reason(outcome: Option<Outcome>) -> Option<&'static str> {
 /// Validates a message's body, because the file may have been edited.
 fn check_format(spec: &QueueSpec, message: Message) -> Result<Message, String> {
     match message.format {
-        MessageFormat::AMQP_091 | MessageFormat::MQTT_RPC => Ok(message),
+        format if format.has_plain_body() => Ok(message),
         MessageFormat::AMQP_10 => {
             Sections::parse(&message.body).map_err(|_| MALFORMED)?;
             Ok(message)

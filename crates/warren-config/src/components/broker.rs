@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use warren_proto::catalogue::AccessPatterns;
 use warren_tls::cluster::{Credentials, Encryption};
-use warren_types::DeduplicationScope;
+use warren_types::{DeduplicationScope, HeaderInterceptor};
 
 use super::links::LinkLimits;
 
@@ -88,6 +88,10 @@ pub struct BrokerConfig {
     pub auth_mechanisms: Mechanisms,
     /// Maximum size of a message body. Default 16 MiB.
     pub max_message_size_bytes: u64,
+    /// When an incoming message gets the time of its arrival. Default never.
+    pub set_header_timestamp: HeaderInterceptor,
+    /// When an incoming message gets this node's name. Default never.
+    pub set_header_routing_node: HeaderInterceptor,
     /// How long a client may hold a delivery before it is requeued, in milliseconds, unless the queue sets
     /// `x-consumer-timeout`. 0 means no limit. Default 1,800,000.
     pub consumer_timeout_ms: u64,

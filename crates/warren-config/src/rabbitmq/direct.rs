@@ -18,6 +18,7 @@ enum Conversion {
 
 const INFINITY: &[&str] = &["infinity"];
 const ZERO_OR_INFINITY: &[&str] = &["0", "infinity"];
+const OVERWRITE: Conversion = Keywords(&[("true", "overwrite"), ("false", "if-absent")]);
 const DEFAULT_WATERMARK: f64 = 0.6;
 const HOUR_MS: u64 = 3_600_000;
 const LEVELS: &[(&str, &str)] = &[
@@ -92,6 +93,8 @@ const KEY_MAPPINGS: &[(&str, &str, Conversion)] = &[
     ("max_connections", "max_connections", Limit(10_000_000, INFINITY)),
     ("max_message_size", "max_message_size_bytes", Limit(536_870_912, &[])),
     ("consumer_timeout", "consumer_timeout_ms", Limit(31_536_000_000, &["infinity", "undefined", "false"])),
+    ("message_interceptors.incoming.set_header_timestamp.overwrite", "set_header_timestamp", OVERWRITE),
+    ("message_interceptors.incoming.set_header_routing_node.overwrite", "set_header_routing_node", OVERWRITE),
     ("handshake_timeout", "handshake_timeout_ms", Limit(HOUR_MS, INFINITY)),
     ("management.path_prefix", "http_path_prefix", Identity),
     ("prometheus.authentication.enabled", "metrics_login", Keywords(&[("true", "all"), ("false", "none")])),
@@ -183,6 +186,8 @@ pub(super) fn translate(translation: &mut Translation) {
             translation.set(setting, value, &entry.origin);
         }
     }
+    // In Erlang terms, this option accompanies `overwrite`.
+    translation.keys.take("message_interceptors.incoming.set_header_timestamp.incoming");
     apply_total_memory(translation);
     // RabbitMQ imports the files of all of these keys.
     let definitions = ["load_definitions", "definitions.local.path", "management.load_definitions"];

@@ -17,6 +17,15 @@ const RENAMES: &[(&str, &str)] = &[
         "quorum_relaxed_checks_on_redeclaration",
         "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration",
     ),
+    (
+        "incoming_message_interceptors.set_header_timestamp",
+        "message_interceptors.incoming.set_header_timestamp.overwrite",
+    ),
+    (
+        "incoming_message_interceptors.set_header_routing_node",
+        "message_interceptors.incoming.set_header_routing_node.overwrite",
+    ),
+    ("message_interceptors.rabbit_msg_interceptor_", "message_interceptors.incoming.set_header_"),
     ("tcp_listeners", "listeners.tcp"),
     ("ssl_listeners", "listeners.ssl"),
     ("mqtt.tcp_listeners", "mqtt.listeners.tcp"),

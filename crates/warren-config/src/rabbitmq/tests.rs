@@ -396,9 +396,31 @@ fn relaxed_checks_are_read_from_both_formats() {
 }
 
 #[test]
+fn interceptors_are_read_from_all_formats() {
+    use warren_types::HeaderInterceptor::{IfAbsent, Overwrite};
+    let conf = "message_interceptors.incoming.set_header_timestamp.overwrite = false\n\
+                message_interceptors.incoming.set_header_routing_node.overwrite = true";
+    let old = "[{rabbit, [{incoming_message_interceptors, [{set_header_timestamp, false}, {set_header_routing_node, true}]}]}].";
+    let new =
+        "[{rabbit, [{message_interceptors, [{rabbit_msg_interceptor_routing_node, #{overwrite => true}},
+               {rabbit_msg_interceptor_timestamp, #{incoming => true, overwrite => false}}]}]}].";
+    for image in [Image::new(&[("rabbitmq.conf", conf)]), advanced(old), advanced(new)] {
+        let loaded = image.load();
+        let broker = &loaded.config.broker;
+        assert_eq!((broker.set_header_timestamp, broker.set_header_routing_node), (IfAbsent, Overwrite));
+        assert!(
+            !loaded.warnings.iter().any(|warning| warning.contains("interceptor")),
+            "{:?}",
+            loaded.warnings
+        );
+    }
+}
+
+#[test]
 fn an_ignored_key_that_clients_notice_gets_a_warning_with_its_effect() {
     for (line, is_noticed) in [
-        ("message_interceptors.incoming.set_header_timestamp.overwrite = false", true),
+        ("message_interceptors.outgoing.timestamp.enabled = true", true),
+        ("quorum_queue.member_placement_tag = az", true),
         ("deprecated_features.permit.global_qos = false", true),
         ("deprecated_features.permit.global_qos = true", false),
         ("exchange_types.local_random.enabled = false", true),

@@ -13,6 +13,12 @@ pub(super) const QUEUES: &[Setting] = &[
     scalar("max_message_size_bytes", "BYTES")
         .default("16777216")
         .help("Maximum size of a message body. A larger publish is refused with 406"),
+    scalar("set_header_timestamp", "off|if-absent|overwrite").default("off").help(
+        "Set the timestamp property and the header timestamp_in_ms of incoming messages to the time of their arrival",
+    ),
+    scalar("set_header_routing_node", "off|if-absent|overwrite")
+        .default("off")
+        .help("Set the header x-routed-by of incoming messages to this node's name"),
     scalar("consumer_timeout_ms", "MS").default("1800000").help(
         "Time that a consumer of a quorum queue may hold an unacknowledged delivery before it is \
          requeued; 0 disables the timeout",

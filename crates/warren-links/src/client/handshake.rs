@@ -9,7 +9,7 @@ use warren_amqp::client::{PROTOCOL_HEADER, ServerFrame};
 use warren_amqp::methods::{AMQPClass, connection};
 use warren_broker::LinkLimits;
 use warren_types::table::{self, AMQPValue, FieldTable};
-use warren_types::{NATIVE_MARKER_PROPERTY, STOP_AT_REFUSAL_PROPERTY, ShortStr};
+use warren_types::{MIGRATION_PROPERTY, NATIVE_MARKER_PROPERTY, STOP_AT_REFUSAL_PROPERTY, ShortStr};
 
 use super::transport::{self, Stream};
 use super::{ClientError, Connection, Reading, protocol_error};
@@ -45,6 +45,8 @@ pub struct Login {
     pub keeps_amqp10: bool,
     /// Whether a Warren broker should nack every publish after one that is nacked or unroutable.
     pub stops_at_refusal: bool,
+    /// Whether this is a migration's connection to its own node, whose messages must stay unchanged.
+    pub is_migration: bool,
 }
 
 impl Login {
@@ -69,6 +71,7 @@ impl Login {
             timeout: Duration::from_millis(uri.connection_timeout_ms),
             keeps_amqp10: false,
             stops_at_refusal: false,
+            is_migration: false,
         }
     }
 
@@ -166,6 +169,9 @@ impl Connection {
         if login.stops_at_refusal && start.server_properties.contains_key(STOP_AT_REFUSAL_PROPERTY) {
             properties.insert(STOP_AT_REFUSAL_PROPERTY.into(), AMQPValue::Boolean(true));
             self.stops_at_refusal = true;
+        }
+        if login.is_migration {
+            properties.insert(MIGRATION_PROPERTY.into(), AMQPValue::Boolean(true));
         }
         let start_ok = connection::StartOk {
             client_properties: properties,

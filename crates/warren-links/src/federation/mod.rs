@@ -128,7 +128,7 @@ impl FederationLink {
     /// Returns the identity with which the link connects.
     pub(crate) fn identity(&self, owner: Owner) -> Identity {
         let name = format!("Federation link (upstream: {}, policy: {})", self.upstream.name, self.policy);
-        Identity { owner, name, vhost: self.vhost.clone() }
+        Identity { owner, name, vhost: self.vhost.clone(), is_migration: false }
     }
 
     /// Returns the queue that the link needs on its upstream, if any, once for each URI.

@@ -62,10 +62,14 @@ pub fn annotate(message: &mut Message, added: &[u8]) {
             message.properties = with_header(&message.properties, key, to_field(value).as_ref());
         }
     }
+    replace_annotations(message, added);
+}
+
+/// Adds an encoded map to the annotations of an AMQP 1.0 message, in place of those with the same keys.
+pub(crate) fn replace_annotations(message: &mut Message, added: &[u8]) {
     let native = (message.format == MessageFormat::AMQP_10).then(|| Sections::parse(&message.body).ok());
     let Some(sections) = native.flatten() else { return };
-    let is_replaced =
-        |key: &[u8]| entries.iter().any(|(added, _)| added.as_str().map(str::as_bytes) == raw_bytes(key));
+    let is_replaced = |key: &[u8]| raw_entries(added).any(|(added, _)| raw_bytes(added) == raw_bytes(key));
     let kept = raw_entries(sections.annotations.unwrap_or_default()).filter(|(key, _)| !is_replaced(key));
     let mut body = BytesMut::with_capacity(message.body.len() + added.len() + 16);
     encode::descriptor(MESSAGE_ANNOTATIONS, &mut body);

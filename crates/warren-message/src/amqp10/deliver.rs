@@ -17,7 +17,9 @@ use super::uri::queue_address;
 use super::value::Value;
 use crate::Properties;
 use crate::format::{CORRELATION_ID, MESSAGE_ID};
+use crate::interceptors::RECEIVED_TIME;
 use crate::life::X_DEATH;
+use crate::mqtt_expiry::PUBLISHED_AT;
 use crate::scheduling_headers::GROUP_SEQUENCE;
 
 /// The content type with which MQTT clients mark a payload of AMQP 1.0 sections.
@@ -193,7 +195,7 @@ fn convert(
 ) -> Bytes {
     let properties = Properties::new(&message.properties);
     let (section, mut application) = (convert_properties(message), Vec::new());
-    let is_mqtt = message.format == MessageFormat::MQTT_RPC;
+    let is_mqtt = message.format.is_mqtt_rpc();
     for (key, value) in headers {
         match (key.as_str(), from_field(value)) {
             (X_DEATH | "x-opt-deaths" | "x-cc" | "x-basic-type", _) => {}
@@ -201,6 +203,10 @@ fn convert(
             // These only carry MQTT's properties. Applications also use `x-correlation-id` as a header of their own.
             ("x-correlation-id", id) if is_mqtt && id.as_str().is_none_or(|id| id.len() > 255) => {}
             ("x-reply-to-topic", _) if is_mqtt => {}
+            (PUBLISHED_AT, Value::Long(ms)) if message.format.is_stamped() => {
+                annotations.push((RECEIVED_TIME.to_owned(), Value::Timestamp(ms)));
+            }
+            (RECEIVED_TIME, _) if message.format.is_stamped() => {}
             ("CC", keys @ Value::List(_)) => annotations.push(("x-cc".to_owned(), keys)),
             // A symbol must be ASCII, and some clients fail on any other.
             (key, value) if key.starts_with("x-") && key.is_ascii() => {
@@ -246,7 +252,7 @@ pub(super) fn convert_properties(message: &Message) -> MessageProperties {
         }
     };
     let correlation_id = match identifier(CORRELATION_ID, "x-correlation-id") {
-        Value::String(id) if message.format == MessageFormat::MQTT_RPC => Value::Binary(id.into_bytes()),
+        Value::String(id) if message.format.is_mqtt_rpc() => Value::Binary(id.into_bytes()),
         id => id,
     };
     let reply_to = properties.reply_to().map(queue_address).or_else(|| {

@@ -24,6 +24,7 @@ pub(crate) mod tests;
 pub mod uri;
 mod value;
 
+pub(crate) use self::annotate::replace_annotations;
 pub use self::annotate::{annotate, merge_annotations};
 pub(crate) use self::deaths::{DEATHS_ANNOTATION, with_published_deaths};
 pub use self::decode::{DEPTH_MAX, DecodeError, EMPTY_VALUES_MAX, VALUES_MAX, decode};

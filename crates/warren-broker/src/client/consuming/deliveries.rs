@@ -45,7 +45,13 @@ impl Inbox {
                     with_header(&message.properties, marker, Some(&AMQPValue::Boolean(true)));
                 message.format = MessageFormat::AMQP_091;
             }
-            Some(_) | None => to_amqp_091(message),
+            Some(_) | None => {
+                let is_stamped = warren_message::has_received_time(message);
+                to_amqp_091(message);
+                if is_stamped {
+                    message.format = MessageFormat::STAMPED;
+                }
+            }
         }
     }
 }

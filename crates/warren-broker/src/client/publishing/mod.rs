@@ -2,6 +2,7 @@
 
 pub(crate) mod confirms;
 pub(super) mod inspect;
+pub(crate) mod interceptors;
 pub(super) mod publish;
 pub(crate) mod publisher;
 mod reroute;

@@ -38,7 +38,8 @@ pub(in crate::client) enum Routed {
 
 impl Client {
     /// Adds a publish to the batch. Returns whether the batch is full.
-    pub(in crate::client) fn push(&mut self, publish: Publish) -> bool {
+    pub(in crate::client) fn push(&mut self, mut publish: Publish) -> bool {
+        self.interception.apply(&self.caller.broker, &mut publish.message);
         self.publisher.as_mut().is_some_and(|publisher| publisher.push(publish))
     }
 

@@ -101,6 +101,7 @@ impl Client {
         if !matches!(view, View::Current) && !self.caller.broker.may_route() {
             return Some(publish);
         }
+        self.interception.apply(&self.caller.broker, &mut publish.message);
         let publisher = self.publisher.as_mut()?;
         publisher.refresh(&self.caller);
         let asked = (publish.channel, publish.opening, publish.number);
@@ -162,10 +163,14 @@ impl Client {
         &mut self,
         channel: ChannelNumber,
         opening: u32,
-        commit: TxCommit,
+        mut commit: TxCommit,
         view: View,
         events: &mut Vec<Event>,
     ) -> CommitStatus {
+        // These copies are sent if their routes were not stored.
+        for publish in &mut commit.publishes {
+            self.interception.apply(&self.caller.broker, &mut publish.message);
+        }
         let mut routed = self.transactions.take(channel, opening);
         if self.needs_backend(channel, opening, &commit, &routed) {
             self.transactions.restore_routes(channel, opening, routed);

@@ -5,7 +5,9 @@ use warren_api::calls::{ChannelCounts, ChannelInfo, ConnectionInfo, HeldDeliveri
 use warren_queue::message_number;
 use warren_types::connection::{self, ConnectionDetails, Event, SINGLE_CHANNEL};
 use warren_types::holdings::Holding;
-use warren_types::{AMQPValue, ChannelNumber, NATIVE_MARKER_PROPERTY, QueueId, STOP_AT_REFUSAL_PROPERTY};
+use warren_types::{
+    AMQPValue, ChannelNumber, MIGRATION_PROPERTY, NATIVE_MARKER_PROPERTY, QueueId, STOP_AT_REFUSAL_PROPERTY,
+};
 
 use super::channel_counts::Subject;
 use crate::client::{Client, Mode};
@@ -42,6 +44,10 @@ impl Client {
             let marker = listed.remove(NATIVE_MARKER_PROPERTY).as_ref().and_then(warren_message::scalar_text);
             self.inbox.native_marker = marker.filter(|name| name.len() <= usize::from(u8::MAX));
             client_properties = listed.into();
+        }
+        // Only the node's own links may bypass the interceptors.
+        if self.link_vhost.is_some() && client_properties.contains_key(MIGRATION_PROPERTY) {
+            self.interception = Default::default();
         }
         if client_properties.contains_key(STOP_AT_REFUSAL_PROPERTY) {
             self.confirms.sequence.get_or_insert_default();
