@@ -244,6 +244,7 @@ pub(crate) fn check_value(expected: Value, value: &AMQPValue) -> Result<(), Stri
         Value::Boolean if !matches!(value, AMQPValue::Boolean(_)) => Err(unacceptable_type_error(value)),
         Value::Boolean | Value::Anything => Ok(()),
         Value::Text => checked_string(value).map(drop),
+        Value::NonEmptyText(reason) => require(!checked_string(value)?.is_empty(), reason),
         Value::OneOf(words, reason) => {
             let given = checked_string(value)?;
             require(words.iter().any(|word| word.as_bytes() == given), reason)

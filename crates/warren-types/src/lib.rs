@@ -26,6 +26,7 @@ mod reply;
 pub mod request;
 pub mod sasl;
 pub mod scalar;
+pub mod server_named;
 mod settings;
 pub mod size;
 pub mod stream;

@@ -105,6 +105,45 @@ def test_a_queue_is_altered_in_place_and_data_is_removed_only_with_force(place):
     assert place.client.get_all(1, "jobs") == [b"6", b"7", b"8", b"9"]
 
 
+def test_a_server_named_queue_with_a_prefix_is_left_to_its_client(place):
+    own = place.client.declare(1, durable=True, arguments={"x-name-prefix": "app"}).queue
+    place.client.call(1, "queue.bind", queue=own, exchange="amq.fanout")
+    assert own not in place.run(f"warren definitions export - -p {place.vhost}").out
+    exported = place.export()
+    place.converge({"queues": [queue("app-OrderServiceProcessing")]}, "--prune")
+    assert place.names("queues") == {own, "app-OrderServiceProcessing"}
+    place.client.call(1, "queue.delete", queue=own)
+    place("apply", exported, "--prune")
+    assert place.names("queues") == set()
+
+
+def test_definitions_with_a_member_placement_tag_are_imported(place):
+    policy = {"name": "az", "pattern": "", "definition": {"member-placement-tag": "az", "max-length": 5}}
+    operator = {"pattern": "", "apply-to": "queues", "definition": {"member-placement-tag": "rack"}}
+    document = {
+        "queues": [queue("jobs", queue_type="quorum", member_placement_tag="az"), queue("classic")],
+        "policies": [policy],
+        "parameters": [{"component": "operator_policy", "name": "rack", "value": operator}],
+    }
+    assert http(place.node, "POST", f"/definitions/{place.vhost}", document)[0] == 204
+    assert place.arguments("jobs")["x-member-placement-tag"] == "az"
+    for name in "jobs", "classic":
+        effective = http(place.node, "GET", f"/queues/{place.vhost}/{name}")[1]["effective_policy_definition"]
+        assert effective == {"member-placement-tag": "rack", "max-length": 5}
+    for value in "", 5:
+        invalid = policy | {"definition": {"member-placement-tag": value}}
+        status, body = http(place.node, "PUT", f"/policies/{place.vhost}/az", invalid)
+        assert status == 400 and "is not a valid member-placement-tag value" in body["reason"]
+    for name, kind, value, cause in [
+        ("new", "quorum", "", "invalid_member_placement_tag_arg"),
+        ("new", "classic", "az", "of queue type rabbit_classic_queue"),
+        ("jobs", "quorum", "rack", "inequivalent arg 'x-member-placement-tag'"),
+    ]:
+        declaration = queue(name, queue_type=kind, member_placement_tag=value) | {"durable": True}
+        status, body = http(place.node, "PUT", f"/queues/{place.vhost}/{name}", declaration)
+        assert status == 400 and cause in body["reason"]
+
+
 def test_no_intermediate_state_drops_messages(place):
     place.converge({"queues": [queue("jobs")]})
     place.publish("jobs", 10)

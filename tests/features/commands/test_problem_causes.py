@@ -260,7 +260,8 @@ def test_healthy_patterns_raise_nothing_until_the_worker_stops(node, vhost, conn
         client.publish_confirmed(1, "", "scheduled", b"x", headers={"x-opt-delivery-time": due_ms})
         for exchange in "celeryev", "reply.celery.pidbox", "logs":
             client.publish_confirmed(1, exchange, "key", b"x")
-        client.publish_confirmed(1, "", "amq.gen-gone", b"x")
+        for gone in "amq.gen-gone", "billing-JzTY20BRgKO-HjmUJuthBH":
+            client.publish_confirmed(1, "", gone, b"x")
 
     def unconsumed():
         query = urllib.parse.urlencode({"only": "unconsumed", "vhost": vhost})

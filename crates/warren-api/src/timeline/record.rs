@@ -2,11 +2,9 @@
 //! later release may add variants and optional fields.
 
 use serde::{Deserialize, Serialize};
+use warren_types::server_named;
 
 use crate::problems::Finding;
-
-/// The prefix of the queue names that the broker generates.
-const GENERATED_PREFIX: &str = "amq.gen-";
 
 /// One fact that a node has observed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -233,8 +231,8 @@ impl End {
 
 /// Returns the part of a name before its first word with a digit, so that generated names have the same stem.
 fn stem(name: &str) -> &str {
-    if name.starts_with(GENERATED_PREFIX) {
-        return GENERATED_PREFIX;
+    if let Some(start) = server_named::start_of(name) {
+        return start;
     }
     let before_digit = name.split_once(|character: char| character.is_ascii_digit());
     before_digit.map_or(name, |(before, _)| before.trim_end_matches(char::is_alphabetic))

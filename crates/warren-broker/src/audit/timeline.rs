@@ -3,14 +3,15 @@
 use warren_api::timeline::{Change, ChangeKind, Origin, Readers};
 use warren_catalogue::is_internal;
 use warren_types::QueueSpec;
+use warren_types::server_named::is_server_named;
 
 use super::actor::Actor;
 use super::topology::TopologyChange;
 use crate::timeline::Timeline;
 
 const QUEUE_DELETED: &str = "queue deleted";
-/// The prefixes of the queue names that the broker generates for a client.
-const GENERATED_PREFIXES: [&str; 2] = ["amq.gen-", "stomp-subscription-"];
+/// The prefix of the queue names that the broker generates for STOMP subscriptions.
+const STOMP_PREFIX: &str = "stomp-subscription-";
 
 impl Actor {
     /// Identifies the actor in the timeline.
@@ -61,7 +62,7 @@ pub(crate) fn record_deleted_messages(timeline: &Timeline, spec: &QueueSpec, mes
 /// Records that the broker has deleted an unused queue, unless the queue served only one subscription.
 pub(crate) fn record_unused(timeline: &Timeline, spec: &QueueSpec) {
     let name = &spec.name;
-    let is_generated = GENERATED_PREFIXES.iter().any(|prefix| name.starts_with(*prefix));
+    let is_generated = is_server_named(name) || name.starts_with(STOMP_PREFIX);
     let is_routine = spec.exclusive.is_some() || (is_generated && (spec.auto_delete || !spec.durable));
     if is_routine || is_internal(name) || warren_catalogue::is_hidden(name) {
         return;

@@ -12,6 +12,7 @@ use warren_catalogue::routing::{RouteInput, RouteSet};
 use warren_message::Properties;
 use warren_proto::catalogue::ExchangeKind;
 use warren_types::request::is_reply_queue;
+use warren_types::server_named::is_server_named;
 use warren_types::{AMQPValue, Message, QueueHost};
 
 /// How long a route is listed after its last message.
@@ -28,7 +29,7 @@ pub(crate) fn may_have_no_recipient(message: &Message) -> bool {
         // A reply whose requester has disconnected.
         "" => {
             let key = message.routing_key.to_string_lossy();
-            is_reply_queue(&key) || key.starts_with("amq.gen-")
+            is_reply_queue(&key) || is_server_named(&key)
         }
         // Celery's events and remote control.
         exchange => exchange == "celeryev" || exchange.ends_with(".pidbox"),

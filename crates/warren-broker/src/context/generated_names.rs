@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use warren_types::request::REPLY_QUEUE;
+use warren_types::server_named;
 
 use super::Broker;
 use crate::random::random;
@@ -12,8 +13,12 @@ const LABEL_MAX_BYTES: usize = 200;
 
 impl Broker {
     /// Generates a name for a server-named queue.
-    pub(crate) fn queue_name(&self) -> String {
-        format!("amq.gen-{}", self.random_name())
+    pub(crate) fn queue_name(&self, prefix: Option<&str>) -> String {
+        let random = self.random_name();
+        match prefix {
+            Some(prefix) => server_named::with_prefix(prefix, &random),
+            None => format!("{}{random}", server_named::DEFAULT_START),
+        }
     }
 
     /// Generates an unguessable name for a direct reply-to queue. Any client that knows the name can send a
@@ -41,7 +46,8 @@ impl Broker {
             let mut bytes = [0; 16];
             let count = self.next_subscription().0;
             bytes[..8].copy_from_slice(&(self.node().0 ^ self.incarnation()).to_be_bytes());
-            bytes[8..].copy_from_slice(&count.to_be_bytes());
+            // A name with a prefix loses the last bytes.
+            bytes[8..].copy_from_slice(&count.to_le_bytes());
             bytes
         });
         URL_SAFE_NO_PAD.encode(bytes)

@@ -14,7 +14,7 @@ use crate::login::{LocalEnd, runs_as_owner};
 use crate::uri::AmqpUri;
 
 /// The prefix of the names of server-named queues.
-const GENERATED_PREFIX: &str = "amq.gen-";
+const GENERATED_PREFIX: &str = warren_types::server_named::DEFAULT_START;
 
 /// Returns the ends of a shovel that depend on its owner's permissions.
 ///

@@ -80,6 +80,8 @@ pub enum Value {
     Boolean,
     /// Any string.
     Text,
+    /// Any string but the empty one, with the cause in the error for an invalid argument.
+    NonEmptyText(&'static str),
     /// One of some strings, with the cause in the error for an invalid argument.
     OneOf(&'static [&'static str], &'static str),
     /// A number with a unit of time, such as `7D`.

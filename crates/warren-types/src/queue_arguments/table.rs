@@ -4,11 +4,12 @@ use super::Merge::{First, Max, Min, MinFraction, MinOrNone, MinOrZero, Second};
 use super::Origin::{Plugin, PluginOption, RabbitMq};
 use super::QueueKind::{self, Classic, Quorum, Stream};
 use super::Value::{
-    self, Age, Anything, Boolean, GroupBy, Integer, Number, OneOf, QueueType, Rate, Size, Text, Ttl, Version,
+    self, Age, Anything, Boolean, GroupBy, Integer, NonEmptyText, Number, OneOf, QueueType, Rate, Size, Text,
+    Ttl, Version,
 };
 use super::builder::{extension, original, policy_only, row};
 use super::{Argument, QueueKinds};
-use crate::Feature::Parking;
+use crate::Feature::{Parking, PlacementTags};
 use crate::log_format::{DEDUPLICATION_POLICIES, GROUPS, RELEASE_0_3};
 
 const ALL: QueueKinds = &QueueKind::ALL;
@@ -91,6 +92,10 @@ pub static ARGUMENTS: &[Argument] = &[
         .policy("master locator", First).legacy_reach(ALL).operator(First).no_legacy_operator(),
     original("x-queue-leader-locator", LOCATOR, ALL)
         .policy("queue leader locator value", Second),
+    // Replicas belong to shards, which are spread across the nodes' zones.
+    row(RabbitMq, "x-member-placement-tag", NonEmptyText("invalid_member_placement_tag_arg"), QUORUM)
+        .policy("member-placement-tag value", Second).reach(ALL).legacy_reach(ALL).operator(First)
+        .key_needs(PlacementTags.log_format()),
     original("x-consumer-disconnected-timeout", COUNT, QUORUM)
         .policy("consumer disconnected timeout", Min).reach(ALL),
     original("x-consumer-timeout", COUNT, QUEUES).extended_to(Classic)

@@ -11,6 +11,7 @@ pub(super) mod exchange;
 pub(super) mod get;
 pub(super) mod in_flight;
 pub(super) mod link;
+mod name_prefix;
 pub(crate) mod performed;
 pub(super) mod purge;
 pub(crate) mod recent_history;
@@ -26,12 +27,18 @@ use self::performed::{Effect, RequestResult};
 use crate::client::caller::Caller;
 
 /// Authorizes and performs a request. `subscription` is the ID that a new consumer gets.
-pub(crate) async fn perform(caller: Caller, request: Request, subscription: SubscriptionId) -> RequestResult {
+pub(crate) async fn perform(
+    caller: Caller,
+    mut request: Request,
+    subscription: SubscriptionId,
+) -> RequestResult {
     caller.broker.stall_detector.caught_up().await;
-    let generated_name = match &request {
-        Request::QueueDeclare(declare) if declare.name.is_empty() && !declare.passive => {
-            Some(caller.broker.queue_name())
-        }
+    let generated_name = match &mut request {
+        Request::QueueDeclare(declare) => match name_prefix::take(declare) {
+            Ok(prefix) => (declare.name.is_empty() && !declare.passive)
+                .then(|| caller.broker.queue_name(prefix.as_deref())),
+            Err(error) => return Err(error).into(),
+        },
         Request::Link(request) => match &**request {
             LinkRequest::DeclareTemporary(label) => Some(caller.broker.temporary_queue_name(label)),
             _ => None,

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 use warren_api::migrate::{REPLY_QUEUE_PREFIX, RETAINED_IMPORT_CLIENT, fingerprint};
+use warren_types::server_named::is_server_named;
 
 use super::text::{flag, number, text};
 use crate::operator::api::{Api, Failure, encode};
@@ -88,7 +89,11 @@ impl Role {
             .is_some_and(|(client, _)| client == RETAINED_IMPORT_CLIENT);
         if is_qos2_state || is_import || INTERNAL.iter().any(|prefix| name.starts_with(prefix)) {
             Self::Internal
-        } else if flag(queue, "exclusive") || name.starts_with("amq.") || is_federation_object(queue) {
+        } else if flag(queue, "exclusive")
+            || name.starts_with("amq.")
+            || is_server_named(name)
+            || is_federation_object(queue)
+        {
             Self::Private
         } else if text(queue, "type") == "stream" || text(arguments, "x-queue-type") == "stream" {
             Self::Stream
@@ -171,6 +176,10 @@ mod tests {
             (json!({ "name": "log", "arguments": { "x-queue-type": "stream" } }), Role::Stream),
             (json!({ "name": "own", "exclusive": true }), Role::Private),
             (json!({ "name": "amq.gen-1" }), Role::Private),
+            (
+                json!({ "name": warren_types::server_named::with_prefix("app", &"r".repeat(22)) }),
+                Role::Private,
+            ),
             (json!({ "name": "f", "arguments": { "x-internal-purpose": "federation" } }), Role::Private),
             (json!({ "name": "mqtt-subscription-aqos2" }), Role::Internal),
             (json!({ "name": "mqtt-retained-1", "type": "stream" }), Role::Internal),

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use warren_api::list_names;
 use warren_types::QueueSpec;
 use warren_types::scalar::parse_boolean;
+use warren_types::server_named::is_server_named;
 
 use super::{list, locate, text};
 use crate::api::ApiRequest;
@@ -23,7 +24,11 @@ pub(in crate::api::definitions) fn is_generated(name: &str) -> bool {
 
 /// Whether a queue is exclusive, auto-delete or server-named.
 pub(in crate::api::definitions) fn belongs_to_client(queue: &QueueSpec) -> bool {
-    queue.exclusive.is_some() || queue.auto_delete || queue.name.starts_with(RESERVED_PREFIX)
+    queue.exclusive.is_some() || queue.auto_delete || is_named_by_broker(&queue.name)
+}
+
+fn is_named_by_broker(queue: &str) -> bool {
+    queue.starts_with(RESERVED_PREFIX) || is_server_named(queue)
 }
 
 fn describes_client_queue(entry: &Value) -> bool {
@@ -31,9 +36,7 @@ fn describes_client_queue(entry: &Value) -> bool {
         Some(Value::String(text)) => parse_boolean(text) == Some(true),
         other => other.and_then(Value::as_bool) == Some(true),
     };
-    is_set("exclusive")
-        || is_set("auto_delete")
-        || text(entry, "name").is_some_and(|name| name.starts_with(RESERVED_PREFIX))
+    is_set("exclusive") || is_set("auto_delete") || text(entry, "name").is_some_and(is_named_by_broker)
 }
 
 impl ApiRequest<'_> {
@@ -60,7 +63,7 @@ impl ApiRequest<'_> {
             let queue = owned((vhost, name));
             let is_of_client = !listed.contains(&queue)
                 && (skipped.contains(&queue)
-                    || name.starts_with(RESERVED_PREFIX)
+                    || is_named_by_broker(name)
                     || self.admin.spec(vhost, name).is_some_and(|queue| belongs_to_client(&queue)));
             skipped.extend(is_of_client.then_some(queue));
             !is_of_client
