@@ -188,7 +188,7 @@ fn new_arguments(queue: &QueueSpec, alteration: &Alteration) -> Result<FieldTabl
     let unsupported = Argument::all_in(current).filter(|(row, _)| is_conversion && row.is_refused_by(kind));
     for (row, _) in unsupported {
         // Quorum queues have priorities of their own.
-        if row.is_ignored() || row.name == MAX_PRIORITY {
+        if row.is_ignored() || row.sets_replicas() || row.name == MAX_PRIORITY {
             removed.push(row.name);
         } else if !removed.contains(&row.name) {
             return Err(format!("{} queues do not support {}; unset it too", kind.as_str(), row.name));

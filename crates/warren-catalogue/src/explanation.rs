@@ -81,8 +81,9 @@ impl Catalogue {
         // The broker adds the default scope to the arguments itself, so it is shown as a default.
         for row in ARGUMENTS.iter().filter(|row| row.name != DEFAULT_SCOPE) {
             let (name, mut given) = (setting_name(row), self.given_values(row, queue, &in_effect));
-            let honoured =
-                in_effect.arguments.inner().get(row.name).filter(|value| is_honoured(row, value, &in_effect));
+            let is_only_in_policy = row.origin == Origin::PolicyOnly && row.sets_replicas();
+            let merged = if is_only_in_policy { &in_effect.policy.definition } else { &in_effect.arguments };
+            let honoured = merged.inner().get(row.name).filter(|value| is_honoured(row, value, &in_effect));
             let winner = honoured.and_then(|value| given.iter().find(|one| same_value(&one.value, value)));
             if let Some(winner) = winner.cloned() {
                 given.retain(|one| !same_value(&one.value, &winner.value));

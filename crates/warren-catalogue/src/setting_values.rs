@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use warren_types::queue_arguments::{Argument, QueueKind};
+use warren_types::queue_arguments::{ARGUMENTS, Argument, Origin, QueueKind};
 use warren_types::{
     AMQPValue, Deduplication, DeduplicationScope, DelayedRetry, FieldTable, Overflow, QueueSettings,
     QueueSpec, RetryScope,
@@ -93,6 +93,10 @@ impl Catalogue {
         let timeout = Some(defaults.consumer_timeout_ms(&arguments)).filter(|ms| *ms > 0);
         let mut values = describe(&settings);
         values.push(("consumer-timeout", timeout.map(count)));
+        for row in ARGUMENTS.iter().filter(|row| row.sets_replicas()) {
+            let table = if row.origin == Origin::PolicyOnly { &policy.definition } else { &arguments };
+            values.push((setting_name(row), table.inner().get(row.name).and_then(integer).map(SettingValue::Integer)));
+        }
         for key in FEDERATION_KEYS {
             let value = policy.definition.inner().get(key);
             values.push((key, value.map(|value| SettingValue::Text(format_value(value)))));

@@ -47,6 +47,7 @@ fn values(row: &Argument) -> &'static [&'static str] {
         ("x-queue-type", _) => &[],
         // Home nodes enforce the timeout, and the leader sees a requeue.
         ("x-consumer-timeout", _) => &[],
+        _ if row.sets_replicas() => &[],
         // This applies to exchanges.
         ("alternate-exchange", _) => &[],
         _ if row.is_ignored() || (row.origin == Origin::PolicyOnly && row.effect.is_empty()) => &[],

@@ -226,6 +226,12 @@ impl Argument {
     pub fn is_ignored(&self) -> bool {
         self.origin == Origin::RabbitMq && self.effect.is_empty()
     }
+
+    /// Whether the row asks for a number of replicas. It has no effect on the queue's messages.
+    #[must_use]
+    pub fn sets_replicas(&self) -> bool {
+        ["x-quorum-initial-group-size", "x-initial-cluster-size", "target-group-size"].contains(&self.name)
+    }
 }
 
 impl PolicyKey {

@@ -83,8 +83,10 @@ pub static ARGUMENTS: &[Argument] = &[
     original("x-stream-filter-size-bytes", Size(16, 255, "Invalid value"), STREAM)
         .policy("filter size. Valid range is 16-255", Second).reach(ALL),
     original("x-initial-cluster-size", POSITIVE, STREAM)
-        .policy("cluster size", Second).stored(COUNT),
-    original("x-quorum-initial-group-size", POSITIVE, QUORUM),
+        .policy("cluster size", Second).stored(COUNT)
+        .effect("The [number of replicas](../changes/replicas.md), if that is more than the cluster's"),
+    original("x-quorum-initial-group-size", POSITIVE, QUORUM)
+        .effect("The [number of replicas](../changes/replicas.md), if that is more than the cluster's"),
     row(RabbitMq, "x-delivery-limit", Integer(i64::MIN, i64::MAX), QUORUM).unchecked()
         .policy("delivery limit", MinOrNone).operator(MinOrNone)
         .effect("Maximum number of redeliveries after [failures](#retries); -1 disables the limit"),
@@ -172,7 +174,8 @@ pub static ARGUMENTS: &[Argument] = &[
 
     policy_only("alternate-exchange", "alternate exchange name", Text, ALL)
         .effect("Exchange that receives unroutable messages"),
-    policy_only("target-group-size", "target group size", POSITIVE, QUORUM).operator(Max),
+    policy_only("target-group-size", "target group size", POSITIVE, QUORUM).operator(Max)
+        .effect("The [number of replicas](../changes/replicas.md), if that is more than the cluster's"),
     policy_only("federation-upstream", "upstream", Text, ALL),
     policy_only("federation-upstream-set", "upstream set", Text, ALL),
     policy_only("federation-upstream-pattern", "upstream pattern", Text, ALL),

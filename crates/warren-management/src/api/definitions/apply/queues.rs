@@ -74,7 +74,8 @@ impl ApiRequest<'_> {
 /// mistake for a real argument, whose value the queue would then lose or never get.
 fn is_inert(name: &str, current: &FieldTable, desired: &FieldTable) -> bool {
     if let Some(row) = Argument::named(name) {
-        return row.is_ignored() && row.policy.is_none() && QueueKind::of(current) == QueueKind::of(desired);
+        // An initial number of replicas has had its effect.
+        return (row.is_ignored() || row.sets_replicas()) && row.policy.is_none() && QueueKind::of(current) == QueueKind::of(desired);
     }
     let absent = ARGUMENTS.iter().filter_map(|row| Argument::named(row.name)).map(|row| row.name);
     let absent = absent.filter(|known| !desired.contains_key(known));
