@@ -410,6 +410,7 @@ mod tests {
             replication: 3,
             copies: None,
             placement: Default::default(),
+            recoveries: Vec::new(),
             formed: UnixMillis(0),
             added_shards: Vec::new(),
         };

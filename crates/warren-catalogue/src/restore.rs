@@ -44,6 +44,8 @@ impl Catalogue {
     pub fn into_single_node(mut self, node: &NodeRecord, cluster: u64) -> Result<Self, AmqpError> {
         let log_format = self.usable_log_format();
         self.dissolve_pairing()?;
+        // The restored copy of a shard is the one that serves, whatever its generation.
+        self.cluster.iter_mut().for_each(|cluster| cluster.recoveries.clear());
         let former: Vec<NodeId> = self.nodes().map(|former| former.id).filter(|id| *id != node.id).collect();
         self.apply(&Command::AddNode(node.clone()))?;
         // The node may lead its shards before it has recorded its start. Its queues must keep their groups meanwhile.

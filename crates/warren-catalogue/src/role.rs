@@ -1,7 +1,7 @@
 //! Reads of the pairing with another cluster, and the checks that depend on this cluster's role.
 
 use warren_proto::DecodeError;
-use warren_proto::catalogue::{Command, ParameterRecord};
+use warren_proto::catalogue::{Command, ParameterRecord, ShardRecovery};
 use warren_proto::standby::{Pairing, Role};
 use warren_types::{AmqpError, ReplyCode};
 
@@ -80,6 +80,7 @@ impl Catalogue {
                 | Command::SetShardReplicas(_)
                 | Command::SetCopies { .. }
                 | Command::RecordPlacement(_)
+                | Command::SetShardRecovery(ShardRecovery { is_finished: true, .. })
                 | Command::MoveTransient { .. }
                 | Command::Standby(_)
         ) || matches!(

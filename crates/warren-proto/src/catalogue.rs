@@ -11,6 +11,7 @@ mod hashing;
 mod outcome;
 mod policy;
 mod precondition;
+mod recovery;
 mod seen;
 mod shared_tables;
 mod snapshot;
@@ -31,6 +32,7 @@ pub use hashing::Hashing;
 pub use outcome::{Applied, Outcome};
 pub use policy::{ApplyTo, PolicyReach, PolicyRecord};
 pub use precondition::Precondition;
+pub use recovery::ShardRecovery;
 pub use seen::SeenQueues;
 pub use shared_tables::SharedTables;
 pub use snapshot::{ClusterRecord, NodeState, Snapshot, VhostSnapshot};
@@ -74,6 +76,8 @@ pub enum Command {
     SetShardReplicas(ShardRecord),
     /// Adds shards with consecutive ids. Those that already exist are left unchanged.
     AddShards(Vec<ShardRecord>),
+    /// Starts a shard's recovery, which leaves it with one replica, or records that the recovery has finished.
+    SetShardRecovery(ShardRecovery),
     /// Moves the transient queues of `from` to `to`, without their messages. Exclusive queues owned by
     /// connections on `from` are deleted.
     MoveTransient {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use warren_types::{
-    ConnectionId, FieldTable, NodeId, Position, QueueId, RequestId, SessionId, ShardId, SubscriptionId,
-    UnixMillis, table,
+    ConnectionId, FieldTable, Generation, NodeId, Position, QueueId, RequestId, SessionId, ShardId,
+    SubscriptionId, UnixMillis, table,
 };
 
 use crate::DecodeError;
@@ -174,6 +174,7 @@ macro_rules! wire_newtype {
 }
 
 wire_newtype!(u32: ShardId);
+wire_newtype!(u64: Generation);
 wire_newtype!(u64: ConnectionId, NodeId, Position, QueueId, RequestId, SessionId, SubscriptionId, UnixMillis);
 
 /// Shadows a variable with its converted value.

@@ -16,7 +16,8 @@ use warren_types::link::Modification;
 use warren_types::request::Grant;
 pub use warren_types::stream::StreamOffset;
 use warren_types::{
-    AckMode, NodeId, Position, PositionRange, QueueId, RequestId, SessionId, SessionPublish, SubscriptionId,
+    AckMode, Generation, NodeId, Position, PositionRange, QueueId, RequestId, SessionId, SessionPublish,
+    SubscriptionId,
 };
 
 pub use self::early::{EarlyClaim, Location, Resend, Uncommitted};
@@ -150,6 +151,10 @@ pub struct Attach {
     pub resends: Vec<Resend>,
     /// The deliveries whose messages may not be stored, whether or not clients still hold them.
     pub early: Vec<EarlyClaim>,
+    /// The generation of the shard that the claims and settlements refer to. A leader of another one refuses them.
+    pub generation: Generation,
+    /// The last publish that an earlier generation has confirmed. The shard may have lost it.
+    pub recovered_seq: u64,
 }
 
 /// Unsettled deliveries of one queue that a home node's clients hold.

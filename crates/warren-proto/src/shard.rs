@@ -36,6 +36,13 @@ pub fn holds_messages(queue: QueueId) -> bool {
     !(0x200..0x8000).contains(&(queue.0 >> 48)) || queue.0 >> 48 == 0x212
 }
 
+/// Returns whether `queue` is a lane whose messages consumers receive. Scheduled and parked messages have other lanes,
+/// and bit 47 marks the publish ids of a stream.
+#[must_use]
+pub fn is_ready_lane(queue: QueueId) -> bool {
+    queue.0 >> 48 < 0x200 && queue.0 & (1 << 47) == 0
+}
+
 /// One Raft entry of a shard.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Record {

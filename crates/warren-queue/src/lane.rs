@@ -16,6 +16,9 @@ use warren_types::{Position, PositionRange, QueueId};
 const ID_BITS: u32 = 48;
 const ID_MASK: u64 = (1 << ID_BITS) - 1;
 
+/// A number of positions that no lane reaches. A home node uses the bits above it after a recovery (`session::void`).
+pub(crate) const POSITIONS_MAX: u64 = 1 << 44;
+
 /// The first lane number that is served after the default lane. Lower non-zero numbers are served before it.
 const LOW_PRIORITY_BASE: u16 = 0x100;
 
@@ -179,7 +182,7 @@ pub(crate) fn stored(position: Position) -> Position {
 /// Converts a delivery's position to a zero-based stream offset.
 #[must_use]
 pub fn stream_offset(position: Position) -> u64 {
-    stored(position).0.saturating_sub(1)
+    (position.0 % POSITIONS_MAX).saturating_sub(1)
 }
 
 /// Returns a sort key for delivery order, which is by lane and then by position within the lane.

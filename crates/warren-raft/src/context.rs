@@ -51,6 +51,8 @@ pub(crate) struct Shared {
     pub(crate) compactions: Compactions,
     pub(crate) catalogue: CatalogueHandle,
     pub(crate) catalogue_lease: RwLock<HeldLease>,
+    /// A latch that is cancelled once the catalogue has everything that was committed before this node started.
+    pub(crate) catalogue_confirmed: CancellationToken,
     pub(crate) groups: GroupTable,
     pub(crate) incoming: Incoming,
     pub(crate) leaders: watch::Sender<Arc<LeaderMap>>,

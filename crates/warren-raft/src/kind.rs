@@ -43,6 +43,8 @@ pub(crate) const HELD_RANGES: u32 = 26;
 pub(crate) const HELD_ENTRIES: u32 = 27;
 /// Asks for the index of a replica's last log entry (see `storage::full_compaction`).
 pub(crate) const LAST_INDEX: u32 = 28;
+/// Asks for the state of a node's copy of a shard (see `shard_recovery::copies`).
+pub(crate) const SHARD_COPY: u32 = 200;
 /// Asks for the load of the shards that a node leads (see `election::placement`).
 pub(crate) const LEADER_LOAD: u32 = 32;
 /// Asks a node to accept a shard whose leadership is about to be transferred to it.

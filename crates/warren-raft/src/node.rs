@@ -14,7 +14,7 @@ use warren_catalogue::planner::{ClusterView, Demand};
 use warren_proto::catalogue::{Applied, Command};
 use warren_rpc::{MemberService, Peers};
 use warren_store::{Replica, Store, StoreMetrics};
-use warren_types::{AmqpError, Conditions, GroupId, LogIndex, NodeId, ShardId};
+use warren_types::{AmqpError, Conditions, Generation, GroupId, LogIndex, NodeId, ShardId};
 
 use crate::apply::Machine;
 use crate::apply::catalogue::CatalogueMachine;
@@ -40,6 +40,8 @@ use crate::membership::survey;
 use crate::membership::tombstones::Tombstones;
 use crate::metadata::leader::MetadataLeader;
 use crate::metadata::lease::CATALOGUE_LEASE;
+use crate::shard_recovery::choice::{RecoveryPlan, RecoveryRefusal};
+use crate::shard_recovery::{copies, fence};
 use crate::soundness::{recovery, witness};
 use crate::standby::StandbyAccess;
 use crate::standby_state::StandbyState;
@@ -143,6 +145,7 @@ impl RaftNode {
                 rate_limiter,
                 catalogue,
                 catalogue_lease: parking_lot::RwLock::default(),
+                catalogue_confirmed: CancellationToken::new(),
                 groups: GroupTable::default(),
                 incoming: Incoming::default(),
                 leaders: watch::Sender::default(),
@@ -183,6 +186,9 @@ impl RaftNode {
             if fresh {
                 // A node without data has forgotten nothing, or else it is refused when it joins.
                 shared.soundness.state.send_modify(|state| state.confirmed_by = None);
+                shared.catalogue_confirmed.cancel();
+            } else {
+                tokio::spawn(fence::confirm_catalogue(Arc::clone(&shared)));
             }
             relocation::avoid_former_addresses(&shared, &metadata, promise.as_ref()).await?;
             bootstrap::update_identity(&shared, promise.as_ref(), fresh);
@@ -566,6 +572,30 @@ impl RaftNode {
     /// Also returns what the shards' queues ask for beyond that number.
     pub fn view_with_copies(&self, copies: u32) -> BoxFuture<'_, (ClusterView, BTreeMap<ShardId, Demand>)> {
         Box::pin(survey::view_with_copies(&self.shared, copies))
+    }
+
+    /// Chooses the copy from which a shard without a majority would restart, and changes nothing.
+    ///
+    /// # Errors
+    /// Returns the reason if the shard cannot be recovered, or need not be.
+    pub fn plan_recovery(&self, shard: ShardId) -> BoxFuture<'_, Result<RecoveryPlan, RecoveryRefusal>> {
+        Box::pin(copies::plan(&self.shared, shard))
+    }
+
+    /// Whether a shard is waiting for the first leader after its recovery.
+    #[must_use]
+    pub fn is_recovering(&self, shard: ShardId) -> bool {
+        let leader = self.shared.leaders.borrow().get_with_term(GroupId::from(shard));
+        let recorded = self.shared.catalogue.read().shard_generation(shard);
+        Generation::of(leader.map(|(_, term)| term).unwrap_or_default()) < recorded
+    }
+
+    /// Returns the latest generation of a shard that this node knows of, from the catalogue or from its leader.
+    #[must_use]
+    pub fn generation(&self, shard: ShardId) -> Generation {
+        let leader = self.shared.leaders.borrow().get_with_term(GroupId::from(shard));
+        let recorded = self.shared.catalogue.read().shard_generation(shard);
+        leader.map_or(recorded, |(_, term)| recorded.max(Generation::of(term)))
     }
 
     /// Whether every group has a majority and a sound leader without this node, so that it may discard its store.

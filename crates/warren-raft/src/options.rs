@@ -1,6 +1,7 @@
 //! The options of a node's Raft groups.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use warren_proto::catalogue::AccessPatterns;
@@ -65,6 +66,8 @@ pub struct RaftOptions {
     pub has_saved_messages: bool,
     /// The queues of those messages. This node's start keeps them even if they are auto-delete queues.
     pub saved_queues: BTreeSet<QueueId>,
+    /// The directory that keeps this node's replicas from before a shard's recovery.
+    pub salvage_directory: PathBuf,
     /// The first virtual host of a new cluster.
     pub default_vhost: String,
     /// The name of a new cluster.
@@ -118,6 +121,7 @@ impl Default for RaftOptions {
             forms_held: false,
             has_saved_messages: false,
             saved_queues: BTreeSet::new(),
+            salvage_directory: PathBuf::from("salvage"),
             default_vhost: "/".to_owned(),
             cluster_name: "warren".to_owned(),
             checkpoint_bytes: 16 << 20,

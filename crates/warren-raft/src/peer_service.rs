@@ -36,12 +36,13 @@ use crate::membership::replica_removal;
 use crate::metadata::client;
 use crate::replication::follower_reads;
 use crate::replication::{omitted_bodies, wire};
+use crate::shard_recovery::{copies, fence};
 use crate::soundness::state::Fence;
 use crate::soundness::{recovery, witness};
 use crate::standby;
 use crate::status;
 use crate::storage::settle_ahead;
-use crate::storage::snapshot::{CHUNK_TIMEOUT, ChunkOutcome};
+use crate::storage::snapshot::{self, CHUNK_TIMEOUT, ChunkOutcome};
 use crate::storage::{full_compaction, held_entries, held_ranges};
 use crate::types::{AppendRequest, Types};
 
@@ -116,6 +117,11 @@ impl MemberService for Service {
                 let (_, group) = self.group(from, group)?;
                 Ok(replica_removal::handle(&group, from))
             }
+            kind::SHARD_COPY => {
+                let (shared, _) = self.group(from, GroupId::METADATA)?;
+                let shard = group.shard().ok_or(CallError::NoGroup(group))?;
+                copies::respond(&shared, shard).await.map_err(CallError::Refused)
+            }
             kind::VOTERS => {
                 let (_, group) = self.group(from, group)?;
                 Ok(change::handle_voters(&group))
@@ -146,6 +152,7 @@ impl MemberService for Service {
             kind::VOTE | kind::PRE_VOTE => {
                 let (shared, group) = self.group(from, group)?;
                 let request = wire::decode_vote_request(payload).map_err(not_understood)?;
+                fence::check(&group, request.vote.leader_id.term)?;
                 if let Some(rejection) = recovery::vote_rejection(&shared, &group, from, &request).await {
                     return Ok(wire::encode_vote_response(&rejection));
                 }
@@ -169,6 +176,7 @@ impl MemberService for Service {
             kind::TRANSFER => {
                 let (shared, group) = self.group(from, group)?;
                 let request = wire::decode_transfer(payload).map_err(not_understood)?;
+                fence::check(&group, request.from_leader().leader_id.term)?;
                 if !shared.may_campaign(group.id) {
                     return Ok(Bytes::from(vec![1]));
                 }
@@ -478,6 +486,7 @@ async fn receive_snapshot_chunk(
     if shared.soundness.fence(group.id) == Fence::Closed {
         return Err(unsound());
     }
+    fence::check(&group, snapshot::sender_term(payload.clone()).map_err(not_understood)?)?;
     if node_health::refuses_entries(&shared, &group) {
         // The chunks received so far use disk space too.
         shared.incoming.discard(group.id);

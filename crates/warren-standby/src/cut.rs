@@ -58,7 +58,7 @@ pub fn merge(cursors: &mut [Cursor], target: &mut Option<Cut>, responses: Vec<Re
     for response in responses {
         for read in response.reads {
             if let Some(cursor) = cursors.get_mut(read.group as usize) {
-                *cursor = read.cursor.unwrap_or_default();
+                *cursor = Cursor { generation: cursor.generation, ..read.cursor.unwrap_or_default() };
             }
         }
         items.extend(response.items);
@@ -80,6 +80,18 @@ pub fn after_purge(mut cursor: Cursor) -> Cursor {
     let Some(bookmark) = &mut cursor.bookmark else { return Cursor::default() };
     bookmark.entry = cursor.index;
     Cursor { is_complete: false, ..cursor }
+}
+
+/// Resets the cursors of the shards that were recovered since, so that they are copied again. `generations` has each
+/// group's current one. Returns those groups.
+pub fn restart_recovered(cursors: &mut [Cursor], generations: &[u64]) -> Vec<u32> {
+    let all = cursors.iter_mut().zip(generations).zip(0..);
+    let recovered = all.filter(|((cursor, generation), _)| cursor.generation < **generation);
+    let restart = |((cursor, generation), group): ((&mut Cursor, &u64), u32)| {
+        *cursor = Cursor { generation: *generation, ..Cursor::default() };
+        group
+    };
+    recovered.map(restart).collect()
 }
 
 /// Returns the groups whose logs have lost the entries at their cursors. A group whose entry cannot be compared is
@@ -140,6 +152,15 @@ mod tests {
         let purged = Probed { last_index: 9, ..Probed::default() };
         let intact = Probed { checksum: 7, has_lost_mark: true, ..purged };
         assert_eq!(reverted_groups(&cursors, &[intact, purged, purged], &[]), [1, 2]);
+    }
+
+    #[test]
+    fn a_recovered_shard_is_copied_again_once() {
+        let mut cursors = [at(5), at(6), at(7)];
+        assert_eq!(restart_recovered(&mut cursors, &[0, 0, 1]), [2]);
+        assert_eq!(cursors, [at(5), at(6), Cursor { generation: 1, ..Cursor::default() }]);
+        merge(&mut cursors, &mut None, vec![response(2, at(3))]);
+        assert!(restart_recovered(&mut cursors, &[0, 0, 1]).is_empty());
     }
 
     #[test]

@@ -21,6 +21,8 @@ pub enum Feature {
     PluginDeduplication,
     /// A secret that a cluster without credentials generates for itself.
     ClusterSecret,
+    /// Restarting a shard from one of its copies.
+    ShardRecovery,
     /// A login by default for the metrics that have names.
     PrivateMetrics,
     /// Recording that a link's external owner is an administrator.
@@ -54,6 +56,7 @@ impl Feature {
             | Self::UnlimitedSessions
             | Self::PluginDeduplication
             | Self::ClusterSecret
+            | Self::ShardRecovery
             | Self::PrivateMetrics
             | Self::LinkAdministrators
             | Self::SessionOwners

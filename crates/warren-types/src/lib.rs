@@ -9,6 +9,7 @@ pub mod dates;
 pub mod erlang;
 mod feature;
 pub mod fnv;
+mod generation;
 pub mod groups;
 pub mod history;
 pub mod holdings;
@@ -38,6 +39,7 @@ pub mod uri;
 
 pub use condition::{Condition, Conditions};
 pub use feature::Feature;
+pub use generation::Generation;
 pub use ids::{
     AckMode, ChannelNumber, ConnectionId, DeliveryRef, DeliveryTag, GroupId, LogIndex, NodeId, Position,
     PositionRange, QueueHost, QueueId, RequestId, SessionId, ShardId, Slot, SubscriptionId, Term, UnixMillis,

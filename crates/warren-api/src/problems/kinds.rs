@@ -104,7 +104,8 @@ kinds! {
         .summary("A majority of the replicas is down or unreachable in these Raft groups: {}")
         .remedy("Start the missing nodes with their data directories, or fix the network. Run `warren doctor` on \
             them too, because they may still have a majority. Only if their disks are permanently lost, \
-            follow \"A lost majority\" in docs/recovery/runbook.md");
+            run `warren shards recover SHARD --dry-run` for each shard, and follow \"A shard without a majority\" in \
+            docs/recovery/runbook.md. If the metadata group is listed, follow \"A lost majority\" there instead");
     SPLIT_CLUSTER = failing("split_cluster", "the cluster is split in two");
     LEADERLESS_SHARDS = failing("leaderless_shards", "shards have no leader: their queues are unavailable")
         .summary("Shards have no leader and are unavailable: {}")

@@ -165,6 +165,7 @@ fn direct_events(catalogue: &Catalogue, command: &Command) -> Vec<Event> {
         | Command::SetDuty { .. }
         | Command::SetShardReplicas(_)
         | Command::AddShards(_)
+        | Command::SetShardRecovery(_)
         | Command::Standby(_)
         | Command::Conditional { .. }
         | Command::MoveTransient { .. } => Vec::new(),

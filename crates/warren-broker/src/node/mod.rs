@@ -225,6 +225,7 @@ impl Node {
         let has_saved_messages = saved_files::recover(&config.data_dir).unwrap_or(true);
         let options = RaftOptions {
             has_saved_messages,
+            salvage_directory: config.data_dir.join(private_files::SALVAGE_DIR),
             saved_queues: saved_files::queues(&config.data_dir),
             snapshot_log_retention_bytes: RaftOptions::default()
                 .snapshot_log_retention_bytes

@@ -11,6 +11,8 @@ const OWNER_BITS: u32 = 0o700;
 /// as /tmp.
 const GROUP_OTHER_BITS: u32 = 0o077;
 const STICKY_BIT: u32 = 0o1000;
+/// The directory with the replicas from before a shard's recovery.
+pub(super) const SALVAGE_DIR: &str = "salvage";
 /// The files and directories that a node creates in its data directory.
 const NODE_FILES: &[&str] = &[
     "chosen-by-default",
@@ -29,6 +31,7 @@ const NODE_FILES: &[&str] = &[
     "leaving-cluster",
     "left-cluster",
     "timeline",
+    SALVAGE_DIR,
     warren_config::data_files::LISTED_PLUGINS_FILE,
     crate::queues::saved_files::DIRECTORY,
 ];

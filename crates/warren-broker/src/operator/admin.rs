@@ -38,7 +38,7 @@ pub use warren_proto::stream::{
     Owner as StreamOwner, Publisher as StreamPublisherInfo, Reference as StreamReference,
     Status as StreamInfo,
 };
-pub use warren_raft::CompactionProgress;
+pub use warren_raft::{CompactionProgress, RecoveryPlan};
 
 pub use self::backups::BackupInfo;
 pub use self::census::{Counts, CountsTimeout, DeadLetterTarget, OfflineSession, QueueChanges, QueueCursor};

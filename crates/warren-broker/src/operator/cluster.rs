@@ -102,7 +102,8 @@ pub(super) fn current_shards(broker: &Broker) -> Vec<ShardInfo> {
     for group in &mut shards {
         let voters = if group.shard.is_some() { &group.members } else { &voters };
         let reachable = voters.iter().filter(|node| broker.is_reachable(**node)).count();
-        if is_majority_lost(reachable, voters.len()) {
+        let is_recovering = group.shard.is_some_and(|shard| broker.raft().is_recovering(shard));
+        if is_recovering || is_majority_lost(reachable, voters.len()) {
             group.leader = None;
         }
     }

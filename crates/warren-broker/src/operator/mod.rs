@@ -36,6 +36,7 @@ mod replica_counts;
 mod service;
 mod settings;
 mod shard_details;
+mod shard_recovery;
 mod standby;
 mod streams;
 pub(crate) mod timelines;

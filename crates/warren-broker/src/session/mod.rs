@@ -317,6 +317,9 @@ impl SessionTask {
                         self.epoch += 1;
                         self.was_attached = false;
                         self.outbox.clear();
+                        if let QueueHost::Shard(shard) = self.host {
+                            self.home.set_generation(self.sessions.cluster.raft().generation(shard));
+                        }
                         self.home.connected(self.epoch, &mut self.outputs);
                         link = Some(connected);
                     }

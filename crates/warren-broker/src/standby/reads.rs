@@ -17,6 +17,7 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Advances the cursors as far as the budget allows. Logs come before snapshots, because they expire.
 pub(super) async fn respond(standby: &StandbyNode, request: Reads) -> Result<Reads, String> {
+    request.reads.iter().try_for_each(|read| check_generation(standby, read))?;
     let budget = usize::try_from(request.budget_bytes).unwrap_or(usize::MAX);
     let mut reader = Reader { standby, budget, items: Vec::new() };
     let (mut logs, mut snapshots): (Vec<Read>, Vec<Read>) = request
@@ -43,6 +44,18 @@ pub(super) async fn respond(standby: &StandbyNode, request: Reads) -> Result<Rea
     }
     logs.extend(snapshots);
     Ok(Reads { reads: logs, items: reader.items, budget_bytes: 0 })
+}
+
+/// Refuses a read while this node and the one that has planned it disagree about a shard's recovery.
+fn check_generation(standby: &StandbyNode, read: &Read) -> Result<(), String> {
+    let Some(shard) = GroupId(read.group).shard() else { return Ok(()) };
+    let recorded = standby.broker.catalogue().read().shard_generation(shard);
+    let is_outdated =
+        standby.broker.raft().latest_term(shard).is_some_and(|term| term < recorded.first_term());
+    if is_outdated || read.cursor.as_ref().is_some_and(|cursor| cursor.generation != recorded.0) {
+        return Err(format!("shard {shard} is being recovered"));
+    }
+    Ok(())
 }
 
 fn has_private_key(command: &[u8]) -> bool {

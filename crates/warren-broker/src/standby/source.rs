@@ -16,7 +16,7 @@ use warren_proto::standby::{
 use warren_raft::blocking;
 use warren_standby::{Phase, RESPONSE_BYTES, cut, items};
 use warren_types::log_format::MINIMUM_LOG_FORMAT;
-use warren_types::{GroupId, NodeId};
+use warren_types::{GroupId, NodeId, ShardId};
 
 use super::calls::{self, QUICK_TIMEOUT};
 use super::state::StandbyNode;
@@ -47,7 +47,7 @@ pub(super) async fn respond(standby: &Arc<StandbyNode>, request: Bytes) -> Resul
     Ok(encoded.into())
 }
 
-async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, String> {
+async fn serve(standby: &Arc<StandbyNode>, mut fetch: Fetch) -> Result<Fetched, String> {
     check_primary(standby, &fetch)?;
     let enabled = standby.broker.catalogue().read().enabled_log_format();
     if fetch.is_held && fetch.log_format < enabled {
@@ -57,6 +57,7 @@ async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, Stri
     send_notice(standby, &fetch);
     let refusal = check_callback(standby, &fetch).await.err().unwrap_or_default();
     let is_yielding = refusal.is_empty() && follow_attempt(standby, &fetch).await?;
+    restart_recovered(standby, &mut fetch);
     let reverted = match fetch.checks_history {
         true => reverts::find_reverted(standby, &fetch).await?,
         false => fetch.reverted.clone(),
@@ -72,8 +73,9 @@ async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, Stri
     if !reverted.is_empty() {
         return Ok(Fetched { reverted, ..response(cursors) });
     }
-    let groups = standby.broker.catalogue().read().shard_count() as usize + 1;
-    cursors.resize(groups.max(cursors.len()), Cursor::default());
+    let generations = generations(standby);
+    let added = generations.into_iter().skip(cursors.len());
+    cursors.extend(added.map(|generation| Cursor { generation, ..Cursor::default() }));
     if target.is_none() && cursors.iter().all(|cursor| cursor.is_complete) {
         let cut = match is_yielding {
             true => sample_sealed(standby, fetch.epoch, fetch.attempt).await?,
@@ -89,6 +91,19 @@ async fn serve(standby: &Arc<StandbyNode>, fetch: Fetch) -> Result<Fetched, Stri
     let items = blocking(move || items::compress(items)).await.map_err(|error| error.to_string())?;
     let marks = standby.broker.raft().standby().disk_marks();
     Ok(Fetched { target, is_complete, items, marks, ..response(cursors) })
+}
+
+/// Returns the generation of each group.
+fn generations(standby: &StandbyNode) -> Vec<u64> {
+    let catalogue = standby.broker.catalogue().read();
+    (0..=catalogue.shard_count()).map(|group| catalogue.shard_generation(ShardId(group)).0).collect()
+}
+
+/// Makes the standby copy the shards that were recovered. Their logs have gone backwards on purpose.
+fn restart_recovered(standby: &StandbyNode, fetch: &mut Fetch) {
+    let recovered = cut::restart_recovered(&mut fetch.cursors, &generations(standby));
+    fetch.reverted.retain(|group| !recovered.contains(group));
+    fetch.target.take_if(|_| !recovered.is_empty());
 }
 
 /// Before this cluster yields, checks that it can connect to the standby, as it must to follow it afterwards.

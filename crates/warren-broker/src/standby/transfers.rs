@@ -106,7 +106,7 @@ impl OpenTransfer {
         self.part += 1;
         let transfer = (!is_complete).then_some(Transfer { node: node.0, id: self.id, part: self.part });
         let (index, bookmark) = (self.export.applied().0, Some(self.export.bookmark()));
-        self.last = (records, Cursor { is_complete, index, transfer, bookmark, checksum: 0 });
+        self.last = (records, Cursor { is_complete, index, transfer, bookmark, ..Cursor::default() });
         Ok(())
     }
 }

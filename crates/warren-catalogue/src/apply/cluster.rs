@@ -60,6 +60,7 @@ impl Catalogue {
             replication: form.replication,
             copies: None,
             placement: Default::default(),
+            recoveries: Vec::new(),
             formed: form.time,
             added_shards: Vec::new(),
         });
@@ -170,7 +171,7 @@ impl Catalogue {
         Ok(Effect::created())
     }
 
-    fn check_placement(&self, wanted: &ShardRecord) -> Result<(), AmqpError> {
+    pub(super) fn check_placement(&self, wanted: &ShardRecord) -> Result<(), AmqpError> {
         let distinct: BTreeSet<_> = wanted.replicas.iter().collect();
         if wanted.replicas.is_empty() || distinct.len() != wanted.replicas.len() {
             return Err(invalid(format!(
@@ -192,6 +193,7 @@ impl Catalogue {
 
     pub(super) fn set_shard_replicas(&mut self, wanted: &ShardRecord) -> Result<Effect, AmqpError> {
         self.check_placement(wanted)?;
+        self.check_not_recovering(wanted.shard)?;
         let shard = self
             .shards
             .get_mut(&wanted.shard)

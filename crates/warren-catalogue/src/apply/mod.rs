@@ -14,6 +14,7 @@ mod parameter;
 mod policy;
 mod predecessors;
 mod queue;
+mod recovery;
 mod unchanged;
 mod upgrade;
 mod user;
@@ -130,6 +131,7 @@ impl Catalogue {
             Command::SetQueueCopies(copies) => self.set_queue_copies(copies),
             Command::ApproveOlderRequests => Ok(self.approve_older_requests()),
             Command::RecordPlacement(record) => Ok(self.record_placement(record)),
+            Command::SetShardRecovery(recovery) => self.set_shard_recovery(*recovery),
             Command::MoveTransient { from, to } => self.move_transient(*from, *to),
             Command::CreateVhost { name } => self.create_vhost(name),
             Command::DeleteVhost { name } => self.delete_vhost(name),

@@ -36,6 +36,7 @@ mod restore;
 mod saved;
 mod scheduled;
 mod settings;
+mod shard_recovery;
 mod shards;
 pub(crate) mod socket;
 pub(crate) mod standby;

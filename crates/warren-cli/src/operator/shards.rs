@@ -8,6 +8,7 @@ use warren_api::Shard;
 
 use super::api::{Failure, WriteMethod};
 use super::replicas::{Replicas, replicas};
+use super::shard_recovery::{Recover, recover};
 use super::status::shards_table;
 use super::{Connection, pluralize};
 
@@ -30,6 +31,11 @@ enum Shards {
     ///
     /// `warren queues --shard NUMBER` lists a shard's queues.
     List(Connection),
+    /// Restart a shard that has permanently lost its majority, from its best remaining copy.
+    ///
+    /// The other shards keep serving. Confirmed messages may be lost, so the command needs --force. If the missing
+    /// nodes can still start, start them instead.
+    Recover(Recover),
     /// Add shards until the cluster has TOTAL of them.
     ///
     /// New queues are placed on the new shards, and existing queues stay where they are. Shards cannot be removed.
@@ -57,6 +63,7 @@ pub(crate) fn shards(arguments: &ShardsArguments) -> Result<(), Failure> {
     match &arguments.command {
         None => list(&arguments.connection),
         Some(Shards::List(connection)) => list(connection),
+        Some(Shards::Recover(arguments)) => recover(arguments),
         Some(Shards::Grow(arguments)) => grow(arguments),
         Some(Shards::Replicas(arguments)) => replicas(arguments),
     }

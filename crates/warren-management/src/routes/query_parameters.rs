@@ -269,6 +269,7 @@ const PRUNE_PATTERN: QueryParameter =
 pub(super) const ALTER_QUEUE: &[QueryParameter] = &[FORCE];
 
 pub(super) const FORCE_FEWER_REPLICAS: &[QueryParameter] = &[FORCE];
+pub(super) const RECOVER_SHARD: &[QueryParameter] = &[FORCE];
 
 pub(super) const DIFF_VHOST: &[QueryParameter] = &[PRUNE, PRUNE_PATTERN, SKIP_DANGLING];
 

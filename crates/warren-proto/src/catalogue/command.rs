@@ -43,6 +43,7 @@ impl Command {
             | Self::ApproveOlderRequests
             | Self::RecordPlacement(_) => Feature::Copies.log_format(),
             Self::AdoptQueues { .. } => Feature::SessionOwners.log_format(),
+            Self::SetShardRecovery(_) => Feature::ShardRecovery.log_format(),
             Self::PutUser(user) if user.old_password.is_some() => Feature::PasswordRotation.log_format(),
             Self::RecordOldPasswordLogin { .. } => Feature::PasswordRotation.log_format(),
             Self::Form(form) if form.is_held => RELEASE_0_3,
@@ -123,6 +124,7 @@ wire_oneof! {
         SetCopies { copies } <=> SetCopies(pb::SetCopies { copies }),
         SetQueueCopies(copies) <=> SetQueueCopies(copies),
         RecordPlacement(record) <=> RecordPlacement(record),
+        SetShardRecovery(recovery) <=> SetShardRecovery(recovery),
         MoveTransient { from, to } <=> MoveTransient(pb::MoveTransient { from, to }),
         CreateVhost { name } <=> CreateVhost(pb::CreateVhost { name }),
         DeleteVhost { name } <=> DeleteVhost(pb::DeleteVhost { name }),

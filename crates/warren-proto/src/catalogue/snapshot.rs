@@ -11,7 +11,7 @@ use super::topology::{BINDINGS, CONTEXT, EncodedTopology, MESSAGE_NAME, QUEUES, 
 use super::wire;
 use super::{
     AlteredQueue, DeletedQueue, Duty, ExchangeRecord, NodeRecord, OlderRequests, ParameterRecord,
-    PermissionRecord, PlacementRecord, PolicyRecord, QueueCopies, SeenQueues, ShardRecord,
+    PermissionRecord, PlacementRecord, PolicyRecord, QueueCopies, SeenQueues, ShardRecord, ShardRecovery,
     TopicPermissionRecord, UserLimits, UserRecord, VhostLimits, VhostMetadata, fields,
 };
 use crate::DecodeError;
@@ -35,6 +35,8 @@ pub struct ClusterRecord {
     pub copies: Option<u32>,
     /// The metadata leader's decisions.
     pub placement: PlacementRecord,
+    /// The last recovery of each shard that has had one, ordered by shard.
+    pub recoveries: Vec<ShardRecovery>,
     /// When the cluster was formed.
     pub formed: UnixMillis,
     /// The initial placement of the shards that were added after the cluster was formed, ordered by id.

@@ -69,7 +69,7 @@ wire_structs! {
         reach as matches_like_rabbitmq
     }
     Applied <=> pb::Applied { revision, created, queue, deleted_queues }
-    ClusterRecord <=> pb::Cluster { id, name, replication, copies, placement via OmitDefault, formed as formed_ms, added_shards }
+    ClusterRecord <=> pb::Cluster { id, name, replication, copies, placement via OmitDefault, formed as formed_ms, added_shards, recoveries }
 }
 
 wire_enums! {

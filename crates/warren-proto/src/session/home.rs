@@ -150,7 +150,7 @@ wire_oneof! {
 }
 
 wire_structs! {
-    Attach <=> wire::Attach { session, epoch, node, incarnation, subscriptions, held, resends, early }
+    Attach <=> wire::Attach { session, epoch, node, incarnation, subscriptions, held, resends, early, generation, recovered_seq }
     Held <=> wire::Held { queue, subscription, ranges via Ranges }
 }
 

@@ -113,6 +113,8 @@ fn every_kind_of_home_frame_survives_a_round_trip() {
             ],
             resends: vec![Resend { up_to_seq: 6, opened_at: 7 }],
             early: vec![EarlyClaim { queue, position: Position(8), key: KEY }],
+            generation: warren_types::Generation(9),
+            recovered_seq: 10,
         }),
         HomeFrame::Relocated { queue },
         HomeFrame::Publish {

@@ -97,6 +97,11 @@ impl EarlyDeliveries {
         Some(frame)
     }
 
+    /// Returns the position that a client knows for the new position of each moved delivery.
+    pub(super) fn into_former_positions(self) -> BTreeMap<(QueueId, Position), Position> {
+        self.moved.into_iter().map(|((queue, position), to)| ((queue, to), position)).collect()
+    }
+
     fn note_outcome(&mut self, frame: &mut HomeFrame) {
         let Some((_, queue, ranges)) = parts(frame) else { return };
         let taken = std::mem::take(ranges);

@@ -11,6 +11,7 @@ use warren_types::request::{ReturnReason, Settlement};
 use warren_types::{Position, PositionRange, QueueId, SubscriptionId};
 
 use super::early::{EarlyDeliveries, parts};
+use super::void::VoidDeliveries;
 use crate::held::{Held, RETURNING_SUBSCRIPTION, SUPERSEDED_LANE};
 use crate::positions::PositionSet;
 
@@ -157,6 +158,22 @@ impl DeliveryTracker {
         for range in PositionRange::collect(positions) {
             self.returning.entry((queue, ReturnReason::NeverDelivered)).or_default().insert_range(range);
         }
+    }
+
+    /// Drops the unrecorded settlements and returns, and replaces the deliveries that clients hold with placeholders.
+    pub(super) fn void_all(&mut self, void: &mut VoidDeliveries) {
+        self.collect();
+        self.superseded.clear();
+        // The empty frames are kept, because sequence numbers must have no gaps.
+        self.unsettled.iter_mut().filter_map(parts).for_each(|(_, _, ranges)| ranges.clear());
+        let moved_from = std::mem::take(&mut self.early).into_former_positions();
+        let mut all = Vec::new();
+        for (queue, held) in std::mem::take(&mut self.held) {
+            let known = |position| moved_from.get(&(queue, position)).copied().unwrap_or(position);
+            all.extend(held.iter().map(|(position, consumer)| (queue, known(position), *consumer)));
+        }
+        void.add(&mut all);
+        all.into_iter().for_each(|(queue, position, consumer)| self.hold(queue, [position], consumer));
     }
 
     /// Drops the frames up to `up_to_seq`, which the leader has recorded.

@@ -15,10 +15,11 @@ use warren_proto::session::{
 use warren_types::link::Modification;
 use warren_types::request::{Grant, ReturnReason, Settlement};
 use warren_types::{
-    Position, PositionRange, PublishToken, QueueId, RequestId, SessionPublish, SubscriptionId,
+    Generation, Position, PositionRange, PublishToken, QueueId, RequestId, SessionPublish, SubscriptionId,
 };
 
 use super::holding::DeliveryTracker;
+use super::void::VoidDeliveries;
 use crate::HomeConfig;
 
 /// The outputs of a [`HomeSession`].
@@ -163,6 +164,11 @@ pub struct HomeSession {
     resends: Vec<Resend>,
     consumers: BTreeMap<SubscriptionId, Consumer>,
     holding: DeliveryTracker,
+    /// The generation of the shard that `holding` refers to.
+    generation: Generation,
+    /// The last publish that an earlier generation has confirmed.
+    recovered_seq: u64,
+    void: VoidDeliveries,
     /// Whether the next flush sends settlements before publishes. A client that acks a message and then
     /// publishes its deduplication key again expects the ack to have released the key.
     settles_first: bool,
@@ -186,9 +192,21 @@ impl HomeSession {
             resends: Vec::new(),
             consumers: BTreeMap::new(),
             holding: DeliveryTracker::new(),
+            generation: Generation::default(),
+            recovered_seq: 0,
+            void: VoidDeliveries::default(),
             settles_first: false,
             credit: BTreeMap::new(),
             requests: BTreeMap::new(),
+        }
+    }
+
+    /// Records the shard's generation, before [`connected`](Self::connected). After a recovery, the deliveries that
+    /// clients hold are void: their claims, settlements and returns affect no message.
+    pub fn set_generation(&mut self, generation: Generation) {
+        if generation > self.generation {
+            (self.generation, self.recovered_seq) = (generation, self.first_seq - 1);
+            self.holding.void_all(&mut self.void);
         }
     }
 
@@ -210,6 +228,8 @@ impl HomeSession {
             held: self.holding.claims(),
             resends: self.resends.clone(),
             early,
+            generation: self.generation,
+            recovered_seq: self.recovered_seq,
         })));
         // Settlements are resent after the claims, so that the leader finds their deliveries.
         // Duplicates are harmless.
@@ -334,11 +354,13 @@ impl HomeSession {
 
     /// Settles deliveries as acknowledged or, if `rejected` is set, as rejected without requeue.
     pub fn settle(&mut self, queue: QueueId, positions: impl IntoIterator<Item = Position>, rejected: bool) {
+        let positions = positions.into_iter().map(|position| self.void.resolve(queue, position));
         self.holding.settle(queue, positions, if rejected { Settlement::Reject } else { Settlement::Ack });
     }
 
     /// Rejects deliveries without counting them as failed.
     pub fn discard(&mut self, queue: QueueId, positions: impl IntoIterator<Item = Position>) {
+        let positions = positions.into_iter().map(|position| self.void.resolve(queue, position));
         self.holding.settle(queue, positions, Settlement::Discard);
     }
 
@@ -350,7 +372,7 @@ impl HomeSession {
 
     /// Requeues deliveries at their original positions.
     pub fn return_deliveries(&mut self, queue: QueueId, ranges: &[PositionRange], reason: ReturnReason) {
-        self.holding.return_deliveries(queue, ranges, reason);
+        self.holding.return_deliveries(queue, &self.void.resolve_ranges(queue, ranges), reason);
     }
 
     /// Requeues or rejects deliveries, with changes to the messages.
@@ -362,7 +384,7 @@ impl HomeSession {
         outputs: &mut Vec<HomeOutput>,
     ) {
         self.flush(outputs);
-        self.holding.modify(queue, ranges, modification);
+        self.holding.modify(queue, self.void.resolve_ranges(queue, &ranges).into_owned(), modification);
         if let Some(frame) = self.holding.unsettled().back() {
             self.send(frame.clone(), outputs);
         }

@@ -82,6 +82,13 @@ impl Session {
         self.resends.last().is_some_and(|last| Some(last.up_to_seq) > self.applied_seq)
     }
 
+    /// Continues after publishes that were confirmed before a recovery and then lost. The home node no longer has them.
+    pub(crate) fn skip_lost(&mut self, up_to_seq: u64) {
+        if self.admitted_seq.is_some_and(|admitted| admitted < up_to_seq) {
+            (self.applied_seq, self.admitted_seq) = (Some(up_to_seq), Some(up_to_seq));
+        }
+    }
+
     /// Returns the refused publishes that are applied and not yet reported on this stream, and
     /// marks them as reported.
     pub(crate) fn take_unreported_rejections(&mut self, up_to_seq: u64) -> Vec<u64> {

@@ -4,3 +4,4 @@ mod early;
 mod holding;
 pub(crate) mod home;
 pub(crate) mod leader;
+mod void;

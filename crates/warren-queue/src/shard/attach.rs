@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use warren_proto::session::{Attach, LeaderFrame};
-use warren_types::{NodeId, QueueId, SessionId, SubscriptionId, UnixMillis};
+use warren_types::{Generation, NodeId, QueueId, SessionId, SubscriptionId, UnixMillis};
 
 use super::HostLeader;
 use super::delivery_counter::DeliveryCounter;
@@ -27,7 +27,7 @@ impl HostLeader {
         outputs: &mut Vec<Output>,
     ) {
         let id = attach.session;
-        if self.is_stale(key, &attach) {
+        if attach.generation != Generation::of(self.config.term) || self.is_stale(key, &attach) {
             outputs.push(Output::Send(key, LeaderFrame::NotLeader));
             return;
         }
@@ -42,6 +42,7 @@ impl HostLeader {
         session.epoch = attach.epoch;
         session.holds_resources = true;
         session.is_resending = true;
+        session.skip_lost(attach.recovered_seq);
         session.resends.clone_from(&attach.resends);
         let claimants = attach.held.iter().filter_map(|held| held.subscription);
         session.highest_subscription = claimants.fold(session.highest_subscription, Ord::max);

@@ -45,6 +45,8 @@ fn attach(harness: &mut Harness, session: u64, change: impl FnOnce(&mut Attach))
         held: Vec::new(),
         resends: Vec::new(),
         early: Vec::new(),
+        generation: warren_types::Generation(0),
+        recovered_seq: 0,
     };
     change(&mut attach);
     harness.frame(session, HomeFrame::Attach(attach));

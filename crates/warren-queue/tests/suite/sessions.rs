@@ -101,6 +101,8 @@ fn a_node_that_resumes_serving_replaces_its_session() {
             held,
             resends: Vec::new(),
             early: Vec::new(),
+            generation: warren_types::Generation(0),
+            recovered_seq: 0,
         })
     };
     harness.attach(1, 1, 1);

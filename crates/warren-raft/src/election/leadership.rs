@@ -23,6 +23,7 @@ use crate::election::transfer;
 use crate::group::{Group, LEASE};
 use crate::membership::change;
 use crate::runtime::pause;
+use crate::shard_recovery::fence;
 use crate::status;
 use crate::types::store_index;
 
@@ -78,6 +79,7 @@ pub(crate) async fn track(shared: Arc<Shared>, group: Arc<Group>) {
         expired_checks: 0,
     };
     loop {
+        let was_confirmed = shared.catalogue_confirmed.is_cancelled();
         tracker.reconcile().await;
         tokio::select! {
             changed = metrics.changed() => {
@@ -86,6 +88,7 @@ pub(crate) async fn track(shared: Arc<Shared>, group: Arc<Group>) {
                 }
             }
             () = tracker.wait_for_local_change() => {}
+            () = shared.catalogue_confirmed.cancelled(), if !was_confirmed => {}
             () = shared.stop.cancelled() => break,
         }
     }
@@ -137,6 +140,7 @@ impl LeadershipTracker {
         let clock = is_leader.then(|| self.shared.peers.clock_verdict());
         let hosts = is_leader
             && clock != Some(ClockVerdict::Skewed)
+            && fence::may_serve(&self.shared, machine.replica().shard(), term)
             && (silence <= LEASE || self.expects_renewal(silence));
         let has_ended = self
             .leading

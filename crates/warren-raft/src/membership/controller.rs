@@ -30,6 +30,7 @@ use crate::membership::rebalance::Rebalancer;
 use crate::membership::replica_removal;
 use crate::membership::saved_queues;
 use crate::metadata::leader::MetadataLeader;
+use crate::shard_recovery::steps::RecoverySteps;
 use crate::status;
 use crate::types::Member;
 use crate::{kind, peer_service, runtime};
@@ -119,6 +120,7 @@ struct Controller {
     /// Whether this pass has attempted a deletion. A leader may respond slowly, and starting shards must not
     /// wait for many such requests.
     deletion_attempted: bool,
+    recovery_steps: RecoverySteps,
     last_transfer: Instant,
     /// Dead nodes whose transient queues were moved.
     moved: BTreeSet<NodeId>,
@@ -133,6 +135,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         uninitialized: BTreeMap::new(),
         retired: BTreeMap::new(),
         deletion_attempted: false,
+        recovery_steps: RecoverySteps::default(),
         last_transfer: Instant::now(),
         moved: BTreeSet::new(),
         rebalancer: Rebalancer::default(),
@@ -195,6 +198,10 @@ impl Controller {
     /// Ensures that a shard is started, is initialized, and has the members that the catalogue lists.
     async fn reconcile_shard(&mut self, record: &ShardRecord, addresses: &BTreeMap<u64, Member>) {
         let (shared, shard) = (&Arc::clone(&self.shared), record.shard);
+        if self.recovery_steps.reconcile(shared, shard).await {
+            self.retired.remove(&shard);
+            return;
+        }
         let me = shared.options.node;
         let placed = record.replicas.contains(&me);
         let group = match shared.groups.get(GroupId::from(shard)) {
@@ -256,11 +263,7 @@ impl Controller {
             return;
         }
         tracing::info!(shard = %record.shard, "stopping a replica that is no longer needed");
-        group.retire();
-        shared.groups.remove(group.id);
-        if let Err(error) = group.raft.shutdown().await {
-            tracing::warn!(group = %group.id, %error, "failed to stop the group cleanly");
-        }
+        replica_removal::stop(&shared, group).await;
         self.retired.insert(record.shard, Instant::now() + replica_removal::DELETION_DELAY);
     }
 
@@ -303,7 +306,7 @@ impl Controller {
     async fn may_initialize(&self, record: &ShardRecord, waited: bool) -> bool {
         let shared = &self.shared;
         let group = GroupId::from(record.shard);
-        if !shared.may_campaign(group) {
+        if !shared.may_campaign(group) || shared.catalogue.read().shard_recovery(record.shard).is_some() {
             return false;
         }
         let mut others: Vec<NodeId> = match record.replicas.len() {

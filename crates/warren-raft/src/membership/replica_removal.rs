@@ -16,7 +16,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use tokio::sync::oneshot;
 use warren_store::{Store, StoreError};
-use warren_types::{GroupId, NodeId, ShardId};
+use warren_types::{Generation, GroupId, NodeId, ShardId, Term};
 
 use crate::blocking;
 use crate::context::Shared;
@@ -139,6 +139,36 @@ pub(crate) async fn delete(shared: &Shared, shard: ShardId, leader: NodeId) -> R
     let Some((true, term)) = response.ok().and_then(|response| decode(response).ok()) else {
         return Ok(false);
     };
+    let store = shared.store.clone();
+    let log = blocking(move || store.log(group)).await.map_err(|error| error.to_string())?;
+    let vote = log.map_err(|error| error.to_string())?.vote();
+    let voted = vote.map(wire::decode_vote).transpose().map_err(|error| error.to_string())?;
+    let voted = voted.map_or(0, |vote| vote.leader_id.term);
+    // After an earlier leader's response, a later one may have added this node again. A leader of a later generation
+    // may lack this replica's entries, which `shard_recovery` keeps.
+    if voted > term || Generation::of(Term(voted)) < Generation::of(Term(term)) {
+        return Ok(false);
+    }
+    erase(shared, shard).await?;
+    tracing::info!(%shard, "replica deleted");
+    Ok(true)
+}
+
+/// Stops a replica permanently.
+pub(crate) async fn stop(shared: &Shared, group: &Group) {
+    group.retire();
+    shared.groups.remove(group.id);
+    if let Err(error) = group.raft.shutdown().await {
+        tracing::warn!(group = %group.id, %error, "failed to stop the group cleanly");
+    }
+}
+
+/// Replaces a stopped replica with its tombstone.
+///
+/// # Errors
+/// Returns an error message if the store fails.
+pub(crate) async fn erase(shared: &Shared, shard: ShardId) -> Result<(), String> {
+    let group = GroupId::from(shard);
     let _no_checkpoint = shared.checkpoint_lock.lock().await;
     let store = shared.store.clone();
     let opened = blocking(move || {
@@ -147,11 +177,6 @@ pub(crate) async fn delete(shared: &Shared, shard: ShardId, leader: NodeId) -> R
     });
     let opened = opened.await.map_err(|error| error.to_string())?;
     let (log, place, before) = opened.map_err(|error| error.to_string())?;
-    let voted = log.vote().map(wire::decode_vote).transpose().map_err(|error| error.to_string())?;
-    if voted.is_some_and(|vote| vote.leader_id.term > term) {
-        // The response is from an earlier leader. A later one may have added this node again.
-        return Ok(false);
-    }
     let state = LogStore::new(log.clone()).get_log_state().await.map_err(|error| error.to_string())?;
     let applied = place.and_then(|place| Some(log_id(place.term.0, raft_index(place.applied)?)));
     let before = before.map(wire::decode_log_id).transpose().map_err(|error| error.to_string())?;
@@ -165,8 +190,7 @@ pub(crate) async fn delete(shared: &Shared, shard: ShardId, leader: NodeId) -> R
     let store = shared.store.clone();
     flatten_error(blocking(move || store.finish_replica_deletion(shard)).await)?;
     shared.tombstones.0.lock().remove(&group);
-    tracing::info!(%shard, "replica deleted");
-    Ok(true)
+    Ok(())
 }
 
 #[cfg(test)]

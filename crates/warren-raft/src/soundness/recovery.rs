@@ -22,6 +22,7 @@ use crate::context::Shared;
 use crate::election::failover::NO_NODE;
 use crate::group::Group;
 use crate::membership::{change, replica_removal};
+use crate::shard_recovery::fence;
 use crate::soundness::floor::{self, Floor, NodeReport, ReplicaReport};
 use crate::soundness::state::Fence;
 use crate::soundness::{committed, witness};
@@ -133,6 +134,10 @@ async fn raise_term(group: &Group, floor: Floor) -> bool {
     if group.vote().leader_id.term >= floor.term {
         return true;
     }
+    // A replica from before a shard's recovery is set aside instead.
+    if !fence::admits(group, floor.term) {
+        return false;
+    }
     let vote = Vote::new(floor.term, NO_NODE);
     let response =
         group.raft.vote(VoteRequest { vote, last_log_id: floor.last, leadership_transfer: true }).await;
@@ -205,7 +210,9 @@ pub(crate) async fn accepts_heartbeat(
     from: NodeId,
     request: &AppendRequest,
 ) -> bool {
-    if !shared.soundness.follows(&shared.peers, from, group.id).await {
+    if !shared.soundness.follows(&shared.peers, from, group.id).await
+        || !fence::admits(group, request.vote.leader_id.term)
+    {
         return false;
     }
     let is_contradicted = group.log.committed().is_contradicted_by(request);

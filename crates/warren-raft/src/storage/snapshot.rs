@@ -70,6 +70,11 @@ impl Chunk {
     }
 }
 
+/// Returns the term of the leader that has sent a chunk.
+pub(crate) fn sender_term(chunk: Bytes) -> Result<u64, Malformed> {
+    Ok(Chunk::decode(chunk)?.vote.leader_id.term)
+}
+
 /// Sends a snapshot, as fast as `rate_limiter` allows, and waits until it is installed.
 pub(crate) async fn send(
     peers: &Peers,

@@ -9,6 +9,7 @@ pub(crate) mod node_names;
 mod node_settings;
 mod nodes;
 mod overview;
+mod shard_recovery;
 mod shards;
 mod timeline;
 mod upgrade;

@@ -167,6 +167,10 @@ pub(super) static ROUTES: &[Route] = routes! {
     #[planned]
     DELETE "/api/warren/upgrade/hold" [Administrator] Ignored Audited -> NoContent
         => call!(|api| api.finalize_upgrade().await);
+    /// Recover a shard that has lost its majority
+    #[planned]
+    POST "/api/warren/shards/{shard}/recover" [Administrator] Ignored Operational ?RECOVER_SHARD -> NoContent
+        => call!(|api, shard| api.recover_shard(shard).await);
     /// Get the number of node failures that the cluster tolerates now
     GET "/api/warren/redundancy" [Monitoring] Ignored Read -> Object(Redundancy)
         => call!(|api| api.redundancy().await);

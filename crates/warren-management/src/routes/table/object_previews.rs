@@ -87,6 +87,9 @@ pub(super) static ROUTES: &[Route] = routes! {
     /// Preview deleting a shovel
     DELETE "/api/warren/preview/shovels/vhost/{vhost}/{name}" [Policymaker, Vhost] Ignored Read -> Object(Preview)
         => call!(|api, vhost, name| api.planned_delete_shovel(vhost, name).await);
+    /// Preview recovering a shard
+    POST "/api/warren/preview/shards/{shard}/recover" [Administrator] Ignored Read -> Object(Preview)
+        => call!(|api, shard| api.recover_shard(shard).await);
     /// Preview draining a node
     POST "/api/warren/preview/nodes/{node}/drain" [Administrator] Json Read -> Object(Preview)
         => call!(|api, node| api.planned_node_change(node, NodeChange::Drain).await);

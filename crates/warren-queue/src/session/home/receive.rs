@@ -126,7 +126,7 @@ impl HomeSession {
         &mut self,
         subscription: SubscriptionId,
         queue: QueueId,
-        deliveries: Vec<Delivery>,
+        mut deliveries: Vec<Delivery>,
         active_since: u64,
         outputs: &mut Vec<HomeOutput>,
     ) {
@@ -146,6 +146,11 @@ impl HomeSession {
             consumer.subscribe.offset = Some(StreamOffset::Offset(stored(last.position).0));
         }
         self.holding.hold(queue, deliveries.iter().map(|delivery| delivery.position), Some(subscription));
+        if !self.void.is_empty() {
+            for delivery in &mut deliveries {
+                delivery.position = self.void.alias(queue, delivery.position);
+            }
+        }
         outputs.push(HomeOutput::Deliver { subscription, queue, deliveries });
     }
 
@@ -184,17 +189,22 @@ impl HomeSession {
         }
     }
 
-    fn on_reply(&mut self, request: RequestId, response: SessionResponse, outputs: &mut Vec<HomeOutput>) {
+    fn on_reply(&mut self, request: RequestId, mut response: SessionResponse, outputs: &mut Vec<HomeOutput>) {
         let Some(PendingRequest { kind, is_awaited }) = self.requests.remove(&request) else { return };
         if let (SessionRequest::Get { queue, .. }, SessionResponse::Got { delivery: Some(delivery), .. }) =
-            (&kind, &response)
+            (&kind, &mut response)
         {
             let (queue, position) = (*queue, delivery.position);
             if is_awaited {
                 // A get without acknowledgement is held too, because its client may be gone before it is sent.
                 self.holding.hold(queue, [position], None);
+                delivery.position = self.void.alias(queue, position);
             } else {
-                self.return_deliveries(queue, &[PositionRange::one(position)], ReturnReason::NeverDelivered);
+                self.holding.return_deliveries(
+                    queue,
+                    &[PositionRange::one(position)],
+                    ReturnReason::NeverDelivered,
+                );
             }
         }
         if is_awaited {

@@ -504,6 +504,8 @@ impl Harness {
             held,
             resends: Vec::new(),
             early: Vec::new(),
+            generation: warren_types::Generation(0),
+            recovered_seq: 0,
         };
         self.frame(key, HomeFrame::Attach(attach));
     }
