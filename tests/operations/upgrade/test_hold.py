@@ -56,6 +56,8 @@ def test_a_held_cluster_can_return_to_the_previous_release(binary, previous_rele
         switch(last, binary)
         assert state(last, binary) == (True, True, True)
         use_features_of_the_new_format(first)
+        status, output = first.ask("shards", "recover", "1", "--force")
+        assert (status, "until `warren upgrade finalize`" in output) == (1, True), output
         assert "hold" not in json.dumps(http(first, "GET", "/definitions")[1]["global_parameters"])
 
         # After a kill, the previous release must replay everything that the new one has logged.

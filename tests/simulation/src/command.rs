@@ -30,6 +30,7 @@ Faults (at most one; --dense if a workload is given):
     --narrow-link     every link carries 1 Mbit/s and is saturated
     --moving-leaders  leaders follow the clients from node to node, without faults
     --failovers       leaders fail after early deliveries, and the clients are on other nodes
+    --recovery        a shard loses its majority, and an operator recovers it
     --maintenance     graceful restarts, with plain clients instead of workloads
     --partitions      long partitions and pauses, with plain clients instead of workloads
     --careless        an operator removes nodes, reverts and swaps disks, and sets clocks wrong

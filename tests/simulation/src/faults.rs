@@ -68,6 +68,9 @@ pub(crate) enum Theme {
     /// Leaders fail between deliveries and their commit, and the clients are on other nodes. No acked message may be
     /// redelivered.
     Failovers,
+    /// A shard loses its majority, and an operator recovers it from a replica that has every confirmed message. No seed
+    /// draws this theme.
+    Recovery,
     /// An operator removes nodes, reverts and swaps disks, and sets clocks wrong. No seed draws this theme.
     Careless,
     /// Nodes restart gracefully and leaders move, which the plain clients of another node must not notice. No seed draws
@@ -79,7 +82,7 @@ pub(crate) enum Theme {
 }
 
 impl Theme {
-    pub(crate) const ALL: [Self; 11] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::Dense,
         Self::Long,
         Self::MembershipChurn,
@@ -88,6 +91,7 @@ impl Theme {
         Self::NarrowLink,
         Self::MovingLeaders,
         Self::Failovers,
+        Self::Recovery,
         Self::Careless,
         Self::Maintenance,
         Self::Partitions,
@@ -104,6 +108,7 @@ impl Theme {
             Self::NarrowLink => "--narrow-link",
             Self::MovingLeaders => "--moving-leaders",
             Self::Failovers => "--failovers",
+            Self::Recovery => "--recovery",
             Self::Careless => "--careless",
             Self::Maintenance => "--maintenance",
             Self::Partitions => "--partitions",
@@ -158,6 +163,7 @@ impl MembershipChanges {
             | Theme::Maintenance
             | Theme::Partitions
             | Theme::Failovers
+            | Theme::Recovery
             | Theme::MovingLeaders => Self::None,
         }
     }

@@ -76,11 +76,15 @@ impl Selection {
                 history_seed: 0,
             };
         }
-        let has_hold = rng.chance_permille(250) || self.has_hold;
+        // A recovery needs the newest log format.
+        let has_hold = (rng.chance_permille(250) || self.has_hold) && theme != Theme::Recovery;
         let mut workloads = self.workloads.clone();
         if workloads.is_empty() {
             workloads = match theme {
                 Theme::Careless => BTreeSet::from([Workload::Amqp]),
+                Theme::Recovery => {
+                    BTreeSet::from([if rng.chance_permille(300) { Workload::Amqp10 } else { Workload::Amqp }])
+                }
                 Theme::Failovers => {
                     let other = rng.of([None, Some(Workload::Amqp10), Some(Workload::Mqtt)]);
                     other.into_iter().chain([Workload::Amqp]).collect()
@@ -95,8 +99,8 @@ impl Selection {
             workloads.insert(Workload::Amqp);
         }
         // These draws come last, so that they do not change the rest of a seed's mix.
-        let has_faults =
-            !theme.degrades_network() && !matches!(theme, Theme::MovingLeaders | Theme::Failovers);
+        let has_faults = !theme.degrades_network()
+            && !matches!(theme, Theme::MovingLeaders | Theme::Failovers | Theme::Recovery);
         if rng.chance_permille(350) && self.workloads.is_empty() && has_faults {
             workloads.insert(Workload::History);
         }

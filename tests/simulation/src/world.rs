@@ -15,6 +15,7 @@ mod plain;
 mod policies;
 mod queue_history;
 mod queues;
+mod shard_recovery;
 mod standby;
 mod streams;
 mod upgrade;
@@ -172,13 +173,16 @@ impl World {
             | Theme::Maintenance
             | Theme::Partitions
             | Theme::Failovers
+            | Theme::Recovery
             | Theme::MovingLeaders => u64::MAX,
         };
         let history =
             Observations::new(trace.clone(), queues.iter().map(|queue| queue.kind).collect(), max_confirm_ms);
         let controls = Arc::new(Controls { is_upgrading: mix.has_hold.into(), ..Controls::default() });
         // An accident takes long, and a few messages are enough to show a loss.
-        let is_light = is_short || (mix.theme == Theme::Careless && rng.chance_permille(850));
+        let is_light = is_short
+            || mix.theme == Theme::Recovery
+            || (mix.theme == Theme::Careless && rng.chance_permille(850));
         let context = ClientContext { net, history, trace, queues, is_light, controls };
         let clients = NodeRuntime::new()?;
         Ok(Self {
@@ -228,7 +232,7 @@ impl World {
         let spare = if self.moves == MembershipChanges::None { 0 } else { 1 + rng.index(2) };
         let (nodes, replication) = match mix.theme {
             Theme::OneUnhealthy => (3, 3),
-            Theme::Failovers => (5, 3),
+            Theme::Failovers | Theme::Recovery => (5, 3),
             // A stream is also read through a node without a replica.
             Theme::Dense | Theme::Long if has_streams => {
                 rng.of([(3, 3), (3, 3), (3, 3), (4, 3), (4, 3), (5, 5)])
@@ -238,7 +242,7 @@ impl World {
         };
         // With few shards, the workloads share their logs and leaders.
         let shards = 1 + rng.range(0, if mix.is_short() || has_streams { 2 } else { 3 }) as u32;
-        let shards = if mix.theme == Theme::Failovers { 1 } else { shards };
+        let shards = if matches!(mix.theme, Theme::Failovers | Theme::Recovery) { 1 } else { shards };
         let checkpoints = if has_streams { Plan::frequent_checkpoints(rng) } else { Plan::checkpoints(rng) };
         let plan = Plan { nodes, shards, replication, checkpoints, ports: Plan::ports(mix) };
         self.trace
@@ -276,6 +280,8 @@ impl World {
             self.move_clients();
         } else if self.mix.theme == Theme::Failovers {
             self.fail_leaders();
+        } else if self.mix.theme == Theme::Recovery {
+            self.recover_shards();
         } else if self.mix.theme == Theme::Maintenance {
             self.maintain_nodes();
         } else if self.mix.theme == Theme::Partitions {

@@ -95,6 +95,11 @@ fn backlogs_move_to_body_files() {
 }
 
 #[test]
+fn a_recovered_shard_keeps_what_its_last_copy_had() {
+    pass_until_counted("--recovery", &["ShardRecoveries", "InterruptedRecoveries"]);
+}
+
+#[test]
 fn a_careless_operator_loses_nothing() {
     pass_until_counted(
         "--careless",

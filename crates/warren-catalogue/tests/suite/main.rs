@@ -26,6 +26,7 @@ mod recent_history;
 mod refusals;
 mod routing;
 mod scale;
+mod shard_recovery;
 mod single_destination;
 mod standby;
 mod upgrade;

@@ -37,6 +37,7 @@ mod recent_history;
 mod resent_returns;
 mod reservations;
 mod sessions;
+mod shard_recovery;
 mod single_active;
 mod streams;
 mod structure;

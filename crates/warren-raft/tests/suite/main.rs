@@ -6,5 +6,6 @@ mod deferred_followers;
 mod kit;
 mod members;
 mod reverted;
+mod shard_recovery;
 mod transient;
 mod unhealthy;

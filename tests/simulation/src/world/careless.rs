@@ -237,7 +237,11 @@ impl World {
     }
 
     /// Like [`World::until`], but the time does not count as fault-free.
-    fn poll_during_accident(&mut self, max_ms: u64, mut condition: impl FnMut(&mut Self) -> bool) -> bool {
+    pub(super) fn poll_during_accident(
+        &mut self,
+        max_ms: u64,
+        mut condition: impl FnMut(&mut Self) -> bool,
+    ) -> bool {
         let hosts = Vec::from_iter(self.serving.clone());
         self.until(max_ms, |world| {
             if !world.trace.now_ms().is_multiple_of(POLL_INTERVAL_MS) {

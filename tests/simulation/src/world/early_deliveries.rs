@@ -99,7 +99,7 @@ impl World {
         leader
     }
 
-    fn replica_hosts(&self) -> Vec<Host> {
+    pub(super) fn replica_hosts(&self) -> Vec<Host> {
         let groups = self.machines.iter().filter_map(Machine::node).flat_map(|node| node.admin().shards());
         let members =
             Vec::from_iter(groups.filter(|group| group.shard.is_some()).flat_map(|group| group.members));

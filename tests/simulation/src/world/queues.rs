@@ -27,7 +27,7 @@ impl World {
         let publishers = match self.mix.theme {
             Theme::NarrowLink => 6,
             // Runs with few faults publish more, so they get fewer publishers.
-            Theme::Dense | Theme::OneUnhealthy | Theme::Careless => 1 + self.rng.index(2),
+            Theme::Dense | Theme::OneUnhealthy | Theme::Recovery | Theme::Careless => 1 + self.rng.index(2),
             Theme::Long
             | Theme::MembershipChurn
             | Theme::SlowNetwork

@@ -252,6 +252,10 @@ impl TestCluster {
         self.moved.get(&node).cloned().unwrap_or_else(usual)
     }
 
+    pub(crate) fn salvage_path(&self, node: usize) -> PathBuf {
+        self.directory.path().join(format!("salvage-{node}"))
+    }
+
     pub(crate) fn start(&mut self, node: usize) {
         self.starts += 1;
         let id = self.ids[node];
@@ -261,6 +265,7 @@ impl TestCluster {
             incarnation: self.starts,
             name: format!("n{node}"),
             advertise: address.to_string(),
+            salvage_directory: self.salvage_path(node),
             ..self.options.clone()
         };
         let path = self.path(node);
