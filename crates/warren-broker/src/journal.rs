@@ -17,6 +17,8 @@ use warren_types::{
 };
 
 use crate::access::Principal;
+use crate::audit::Protocol;
+use crate::client::publishing::interceptors::Interception;
 use crate::client::publishing::router::Router;
 use crate::client::requests::delete::delete_queue_with;
 use crate::connections::registry::Outcome;
@@ -384,9 +386,10 @@ impl Journals {
         &'a self,
         user: &'a str,
         client_id: &'a str,
-        message: Message,
+        mut message: Message,
     ) -> BoxFuture<'a, Result<bool, AmqpError>> {
         Box::pin(async move {
+            Interception::new(&self.broker, Protocol::Mqtt).apply(&self.broker, &mut message);
             let route =
                 self.router(user, client_id).resolve_mqtt(&self.broker.catalogue().read(), &message)?;
             self.send(route.publishes_with_id(message, true).collect()).await

@@ -95,7 +95,10 @@ impl Catalogue {
         values.push(("consumer-timeout", timeout.map(count)));
         for row in ARGUMENTS.iter().filter(|row| row.sets_replicas()) {
             let table = if row.origin == Origin::PolicyOnly { &policy.definition } else { &arguments };
-            values.push((setting_name(row), table.inner().get(row.name).and_then(integer).map(SettingValue::Integer)));
+            values.push((
+                setting_name(row),
+                table.inner().get(row.name).and_then(integer).map(SettingValue::Integer),
+            ));
         }
         for key in FEDERATION_KEYS {
             let value = policy.definition.inner().get(key);

@@ -336,7 +336,11 @@ impl Received {
             let exact_s = exact.get("expiry").and_then(integer).and_then(|s| u32::try_from(s).ok());
             let ttl_ms = exact_s.map_or(ttl_ms, |seconds| u64::from(seconds) * 1000);
             let waited_ms = now.0.saturating_sub(u64::try_from(at).unwrap_or_default());
-            self.is_expired = waited_ms >= ttl_ms;
+            // A link drops the format, so only the other properties show then who has set the header.
+            let is_from_mqtt = || {
+                message.format.is_stamped() || warren_message::without_mqtt_publish_time(message).is_some()
+            };
+            self.is_expired = waited_ms >= ttl_ms && is_from_mqtt();
             // Rounded to the nearest second, as in RabbitMQ.
             let left = (ttl_ms / 1000).saturating_sub(waited_ms.saturating_add(500) / 1000);
             left_s = Some(u32::try_from(left).unwrap_or(u32::MAX));

@@ -90,9 +90,10 @@ impl RecentWaits {
     /// Drops the waits that are no longer recent.
     pub(crate) fn expire(&mut self, now: UnixMillis) {
         let period = now.0 / PERIOD_MS;
-        if period > self.period {
+        // The clock may have been set back.
+        if period != self.period {
             self.previous = std::mem::take(&mut self.current);
-            if period > self.period + 1 {
+            if period != self.period + 1 {
                 self.previous.clear();
             }
             self.period = period;
@@ -168,6 +169,14 @@ mod tests {
             [119_999, 120_000, 180_000].map(&mut at),
             [(2, 9_000, 2, 9_003), (1, 3, 2, 9_003), (0, 0, 0, 0)]
         );
+    }
+
+    #[test]
+    fn waits_expire_after_the_clock_was_set_back() {
+        let mut waits = RecentWaits::default();
+        record(&mut waits, 600_000, [9_000]);
+        record(&mut waits, 0, [3]);
+        assert_eq!([0, 120_000].map(|now| waits.of(Q, UnixMillis(now)).max_ms), [3, 0]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ import signal
 import subprocess
 
 import pytest
-from kit import amqp10, mqtt
+from kit import amqp, amqp10, mqtt
 from kit.amqp import Typed
 from kit.amqp10 import message, queue_address
 from kit.wait import eventually
@@ -165,6 +165,19 @@ def test_an_import_needs_the_rights_of_a_publisher(vhost):
     vhost.api("PUT", f"/users/{writer}", {"password": "secret", "tags": "management,impersonator"})
     assert vhost.load("jobs", signed + ten, "--user", f"{writer}:secret")[:2] == (0, 2)
     assert vhost.load("missing", b"")[0] == 4
+
+
+def test_a_publisher_cannot_import_what_it_could_not_send(vhost):
+    queue, writer = vhost.declare(), vhost.add_user("writer", read="^$", configure="^$")
+    [plain] = lines_of(vhost, "plain")
+    huge = base64.b64encode(amqp.encode_properties(headers={"h": "x" * 200_000})).decode()
+    for line, words in [
+        (edited(plain, exchange="amq.mqtt.retained"), "only the broker uses"),
+        (edited(plain, properties=None, properties_base64=huge), "larger than a frame"),
+    ]:
+        *result, errors = vhost.load("jobs", line, "--user", f"{writer}:secret")
+        assert result == [1, 0, 1] and words in errors, errors
+    assert queue.drain() == []
 
 
 def test_the_queues_of_the_broker_and_of_a_connection_are_refused(vhost):

@@ -129,6 +129,24 @@ def test_the_bare_message_of_amqp_1_0_stays_unchanged(client, session):
     assert RECEIVED in received.annotations
 
 
+def test_a_will_gets_the_time(node, client):
+    key = uuid.uuid4().hex
+    queue = bound_queue(client, key)
+    mqtt.Client(("127.0.0.1", node.mqtt_port), 4, key).open(will=(key, b"gone")).abort()
+    got = eventually(lambda: client.get(1, queue, no_ack=True), "the will arrives")
+    assert "timestamp_in_ms" in got.content.properties["headers"]
+
+
+def test_an_old_time_of_another_broker_does_not_expire_a_message_for_mqtt(node, client):
+    key = uuid.uuid4().hex
+    with mqtt.Client(("127.0.0.1", node.mqtt_port), 4, key).open() as subscriber:
+        subscriber.subscribe(key, qos=1)
+        client.publish_confirmed(
+            1, "amq.topic", key, b"late", expiration="60000", headers={"timestamp_in_ms": 1000}
+        )
+        assert subscriber.message().payload == b"late"
+
+
 def test_a_transaction_to_the_default_exchange_gets_the_time(client):
     queue = bound_queue(client, "unused")
     client.channel(2)

@@ -23,6 +23,9 @@ use crate::messages::transfer::{MEASUREMENT_TIMEOUT, exceeds_max_bytes, random_r
 use crate::publishing::publisher::InternalPublisher;
 use crate::queues::internal::check_not_internal;
 
+/// The size of the properties that fit into a header frame of the default `frame_max`.
+const PROPERTIES_MAX_BYTES: usize = 131_072 - 20;
+
 impl Operator {
     /// Returns the maximum size of a message's body.
     #[must_use]
@@ -91,6 +94,7 @@ impl Operator {
         }
         if let Some(user) = user_id {
             records(message).iter().try_for_each(|(_, record)| check_user_id(record, user))?;
+            check_publishable(message)?;
         }
         Ok(SessionPublish { round: random_round(), ..publish })
     }
@@ -134,6 +138,18 @@ fn convert_chunk(spec: &QueueSpec, message: Message) -> Result<Message, String> 
         return Ok(records.pop().ok_or(unreadable)?.1);
     }
     rebuild_chunk(spec, &message, "")
+}
+
+/// Refuses what no publisher could have sent, and other consumers would therefore trust or fail on.
+fn check_publishable(message: &Message) -> Result<(), String> {
+    let cause = if message.properties.len() > PROPERTIES_MAX_BYTES {
+        "the message's properties are larger than a frame"
+    } else if message.exchange.bytes().starts_with(b"amq.mqtt.") {
+        "the message has an exchange that only the broker uses"
+    } else {
+        return Ok(());
+    };
+    Err(format!("{cause}; importing it needs the impersonator or administrator tag"))
 }
 
 /// Checks the property, and the field of an AMQP 1.0 message, which an edited line can set separately.

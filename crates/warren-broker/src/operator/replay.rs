@@ -11,7 +11,7 @@ use futures_util::future::{BoxFuture, join_all};
 use warren_catalogue::is_stream;
 use warren_message::amqp10::Sections;
 use warren_types::chunk::{Chunk, chunk_message};
-use warren_types::{Message, MessageFormat, QueueSpec, SessionPublish, ShortStr, UnixMillis};
+use warren_types::{Feature, Message, MessageFormat, QueueSpec, SessionPublish, ShortStr, UnixMillis};
 
 use super::Operator;
 use super::admin::ReplayMessage;
@@ -112,6 +112,11 @@ impl Operator {
         set_due_time(&mut message, due_at.filter(|due| *due > clock::now()));
         message.body = checked_size(&self.broker, message.body).map_err(|error| error.to_string())?;
         let message = check_format(spec, message)?;
+        if message.format.is_stamped()
+            && let Err(awaiting) = self.broker.catalogue().read().require(Feature::Interceptors)
+        {
+            return Err(format!("a message with a broker's timestamp cannot be loaded until {awaiting}"));
+        }
         if self.broker.alarms.blocks(spec.host) {
             return Err("publishers are blocked by an alarm".to_owned());
         }

@@ -13,8 +13,6 @@ use super::sections::{
 };
 use super::uri::unescape;
 use super::value::Value;
-use crate::interceptors::RECEIVED_TIME;
-use crate::mqtt_expiry::PUBLISHED_AT;
 use crate::scheduling_headers::{DELIVERY_TIME, ON_DUPLICATE};
 use crate::{OrderedHeaders, Properties, PropertiesBuilder, with_header};
 
@@ -216,9 +214,6 @@ impl Translation {
             match (annotation_name(key)?, value) {
                 ("x-exchange" | "x-routing-key" | "x-opt-deaths", _) => {}
                 ("x-basic-type", kind) => self.builder.kind = kind.as_str().and_then(short),
-                (RECEIVED_TIME, Value::Timestamp(ms)) => {
-                    self.push(PUBLISHED_AT, &Value::Long(*ms));
-                }
                 ("x-cc", keys) if are_routing_keys(keys) && self.push("CC", keys) => {}
                 ("x-cc", _) => return Err(MessageError::RoutingKeys),
                 (name, _) => {

@@ -75,7 +75,9 @@ impl ApiRequest<'_> {
 fn is_inert(name: &str, current: &FieldTable, desired: &FieldTable) -> bool {
     if let Some(row) = Argument::named(name) {
         // An initial number of replicas has had its effect.
-        return (row.is_ignored() || row.sets_replicas()) && row.policy.is_none() && QueueKind::of(current) == QueueKind::of(desired);
+        return (row.is_ignored() || row.sets_replicas())
+            && row.policy.is_none()
+            && QueueKind::of(current) == QueueKind::of(desired);
     }
     let absent = ARGUMENTS.iter().filter_map(|row| Argument::named(row.name)).map(|row| row.name);
     let absent = absent.filter(|known| !desired.contains_key(known));
