@@ -178,6 +178,20 @@ def test_the_plan_to_delete_a_vhost_counts_the_parked_messages_of_deleted_queues
     assert planned_loss(vhost, f"/vhosts/{vhost.name}") == (True, 3, ["this erases 3 parked messages"])
 
 
+def test_the_plan_to_delete_a_vhost_counts_all_histories_apart_from_parked_messages(vhost):
+    vhost.set_policy("former", {"history-ttl": 600_000})
+    for queue in (vhost.declare("jobs"), vhost.declare("gone"), declare(vhost, "former")):
+        queue.publish("a", "b")
+        assert queue.drain() == ["a", "b"]
+        queue.wait_for_entries(2)
+    vhost.set_policy("former", None)
+    vhost.api("DELETE", f"/queues/{vhost.name}/gone")
+    park(declare(vhost, "parks", **UNROUTABLE), "c")
+    plan = vhost.api("DELETE", f"/warren/preview/vhosts/{vhost.name}")
+    assert (plan["history_entries_removed"], plan["messages_removed"]) == (6, 1)
+    assert "this erases 6 history entries" in plan["losses"]
+
+
 def test_max_bytes_evicts_the_oldest_dead_letters_but_no_protected_message(vhost):
     vhost.api("PUT", f"/vhost-limits/{vhost.name}/max-bytes", {"value": 1_000_000})
     bodies = [body.ljust(10_000, ".") for body in numbered(150)]

@@ -27,7 +27,7 @@ pub use warren_api::calls::{Attempt, NodeStatus, ProcessStats, ReplicaLag};
 pub use warren_catalogue::is_stream;
 pub use warren_catalogue::{Alteration, OLD_DECLARATIONS_MAX};
 pub use warren_catalogue::{
-    Pattern, PolicyScope, RESTORED_AS, SHARD_COUNT_MAX, desired_arguments, hash_password,
+    Pattern, PolicyScope, RESTORED_AS, SHARD_COUNT_MAX, desired_arguments, hash_password, holding_exchange,
 };
 pub use warren_message::to_table as properties_table;
 pub use warren_proto::catalogue::{AlterQueue, OldDeclaration, Subject};
@@ -70,7 +70,7 @@ pub use self::partial::Partial;
 pub use self::preview::{
     Action, ChangedQueues, Command, Effects, Explanation, FederationEnd, Loss, PolicyChange, Preview, Risk,
     SettingChange, SettingSource, SettingValue, SkipCause, SourcedValue, UnappliedPolicy, binding_command,
-    exchange_command, queue_command,
+    exchange_command, queue_command, unbinding_command,
 };
 pub use self::replay::{Imported, ReplayMessage, describe_exported};
 pub use self::settings::{

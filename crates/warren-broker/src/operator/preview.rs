@@ -96,6 +96,33 @@ impl Operator {
         })
     }
 
+    /// Counts the history entries of current or deleted queues, without their parked messages. Returns the number that
+    /// the leaders have reported in time, and whether that includes every history that is known to exist.
+    ///
+    /// # Errors
+    /// Returns an error if the node is stopping.
+    pub fn count_history_entries(
+        &self,
+        mut queues: Vec<Arc<QueueSpec>>,
+    ) -> BoxFuture<'_, Result<(u64, bool), AdminError>> {
+        Box::pin(async move {
+            let broker = Arc::clone(&self.broker);
+            // Matching policies takes time, so the lock is released in between.
+            let partition = warren_raft::blocking(move || -> (Vec<_>, Vec<_>) {
+                let catalogue = broker.catalogue();
+                queues.retain(|queue| catalogue.read().may_have_history(queue.id));
+                queues.into_iter().partition(|queue| catalogue.read().history_limits(queue.id).is_some())
+            });
+            // The others may still have entries from a policy that they have lost.
+            let (recording, others) = partition.await.map_err(|_| stopping())?;
+            let asked = recording.iter().chain(&others).take(HISTORIES_MAX);
+            let asked = asked.map(|queue| (Arc::clone(queue), u64::MAX)).collect();
+            let summaries = self.summaries(asked, clock::now()).await;
+            let is_complete = recording.iter().all(|queue| summaries.contains_key(&queue.id));
+            Ok((summaries.values().map(|summary| summary.messages).sum(), is_complete))
+        })
+    }
+
     /// Explains a queue's settings. Returns `None` if the queue does not exist.
     pub fn explain_queue(&self, vhost: &str, name: &str) -> Option<Explanation> {
         let catalogue = self.broker.catalogue().read();

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use warren_api::problems::is_majority_lost;
-use warren_catalogue::is_hidden;
 use warren_catalogue::mqtt_sessions::{ABANDONED_AFTER_MS, OfflineSession};
+use warren_catalogue::{holding_exchange, is_hidden};
 use warren_proto::catalogue::{BindingRecord, Destination};
 use warren_types::{FieldTable, QueueHost, QueueId, QueueSettings, QueueSpec};
 
@@ -22,7 +22,7 @@ const BATCH_SIZE: usize = 512;
 /// Maximum length of a list that is read at once instead of with a scan of all queues.
 const SHORT_LIST_MAX: usize = 4_096;
 
-/// Reads queues and bindings from this node's catalogue. The broker's hidden queues are never listed.
+/// Reads queues and bindings from this node's catalogue. Lists of queues omit the broker's hidden ones.
 ///
 /// No method holds the catalogue lock for long, but those that return lists take time in proportion to the
 /// number of queues. Call them on a blocking thread.
@@ -37,12 +37,16 @@ impl CatalogueReader {
 
     /// Returns the queues of one virtual host, or of all, in no particular order.
     fn queues(&self, vhost: Option<&str>) -> Vec<Arc<QueueSpec>> {
+        self.queues_named(vhost, |name| !is_hidden(name))
+    }
+
+    fn queues_named(&self, vhost: Option<&str>, is_wanted: fn(&str) -> bool) -> Vec<Arc<QueueSpec>> {
         let short = vhost.and_then(|vhost| if_short(self.broker.catalogue().read().queues(vhost).cloned()));
         let mut specs = short.unwrap_or_else(|| {
             let end = self.broker.catalogue().read().next_queue_id();
             self.hosts().into_iter().flat_map(|host| self.queues_of_host(host, QueueId(0), end)).collect()
         });
-        specs.retain(|spec| !is_hidden(&spec.name) && vhost.is_none_or(|vhost| *spec.vhost == *vhost));
+        specs.retain(|spec| is_wanted(&spec.name) && vhost.is_none_or(|vhost| *spec.vhost == *vhost));
         specs
     }
 
@@ -110,6 +114,11 @@ impl CatalogueReader {
         let catalogue = self.broker.catalogue().read();
         let specs = catalogue.deleted_queues().map(|deleted| &deleted.spec);
         specs.filter(|spec| *spec.vhost == *vhost).cloned().collect()
+    }
+
+    /// Lists the hidden queues in which the delayed-message exchanges of a virtual host hold messages.
+    pub fn holding_specs(&self, vhost: &str) -> Vec<Arc<QueueSpec>> {
+        self.queues_named(Some(vhost), |name| holding_exchange(name).is_some())
     }
 
     /// Describes a queue's placement and policies, together with `counts`.

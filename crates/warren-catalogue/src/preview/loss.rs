@@ -49,7 +49,8 @@ impl Preview {
         let groups = self.changes.iter();
         let groups = groups
             .filter(|group| group.change.risks.iter().any(|risk| !matches!(risk, Risk::History { .. })));
-        groups.flat_map(|group| &group.queues).map(|queue| (queue.host, queue.id)).collect()
+        let queues = groups.flat_map(|group| &group.queues).chain(&self.deleted_holding_queues);
+        queues.map(|queue| (queue.host, queue.id)).collect()
     }
 
     /// Returns the queues whose histories [`Self::losses`] needs, each with its new TTL. Those that were recording come
@@ -81,15 +82,16 @@ impl Preview {
             .collect();
         let empty = Counts::default();
         let mut losses = BTreeMap::<(&Arc<str>, Risk, bool), (Vec<Arc<QueueSpec>>, u64)>::new();
-        for group in &self.changes {
-            for queue in &group.queues {
+        let groups = self.changes.iter().map(|group| (&group.queues, group.change.risks.as_slice()));
+        for (queues, risks) in groups.chain([(&self.deleted_holding_queues, &[Risk::ExchangeDeletion][..])]) {
+            for queue in queues {
                 let counts =
                     hosts.contains(&queue.host).then(|| counts.get(&queue.id).copied().unwrap_or(&empty));
-                for &risk in &group.change.risks {
+                for &risk in risks {
                     let count = removed(risk, counts, backlogs.histories.get(&queue.id), backlogs.now);
                     if count != Some(0) {
                         let (queues, total) =
-                            losses.entry((&group.vhost, risk, count.is_none())).or_default();
+                            losses.entry((&queue.vhost, risk, count.is_none())).or_default();
                         queues.push(Arc::clone(queue));
                         *total = total.saturating_add(count.unwrap_or_default());
                     }
@@ -120,6 +122,10 @@ fn removed(
         Risk::Deletion { .. } => counts.map(total),
         // Without counts, `Deletion` already reports an unknown loss.
         Risk::ParkedDeletion => Some(counts.map_or(0, |counts| counts.detail.parked.total().messages)),
+        // A message that is due stays as a dead letter until its destinations have stored it.
+        Risk::ExchangeDeletion => {
+            counts.map(|counts| total(counts).saturating_add(counts.detail.dead_letters))
+        }
         Risk::Expiry { .. } => counts.map(|counts| if counts.consumers == 0 { total(counts) } else { 0 }),
         Risk::Length { max_length, max_bytes, .. } => counts.map(|counts| {
             let excess = max_length.map_or(0, |max| length(counts).saturating_sub(max)).min(counts.ready);

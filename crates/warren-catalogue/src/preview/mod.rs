@@ -22,6 +22,7 @@ pub use self::change::{Change, PolicyChange, SettingChange};
 pub use self::federation::{FederationEnd, LostFederation};
 pub use self::loss::{Backlogs, Loss, expired_entries_request};
 pub use self::risk::Risk;
+use crate::names::holding_exchange;
 use crate::policy::{SkipCause, SkippedPolicy};
 use crate::setting_values::NodeDefaults;
 use crate::state::Catalogue;
@@ -37,6 +38,8 @@ pub struct Preview {
     pub lost_alternates: Vec<LostAlternate>,
     /// The exchanges that lose federation links.
     pub lost_federations: Vec<LostFederation>,
+    /// The hidden queues that are deleted with their delayed-message exchanges.
+    pub deleted_holding_queues: Vec<Arc<QueueSpec>>,
 }
 
 /// Queues of one virtual host that change in the same way.
@@ -72,6 +75,7 @@ impl Preview {
         let mut preview = Self {
             lost_alternates: alternates::lost_alternates(before, after),
             lost_federations: federation::lost_federations(before, after),
+            deleted_holding_queues: deleted_holding_queues(before, after),
             ..Self::default()
         };
         for candidates in Candidates::by_vhost(before, after) {
@@ -142,6 +146,13 @@ impl Preview {
         });
         self.unapplied.extend(unapplied);
     }
+}
+
+fn deleted_holding_queues(before: &Catalogue, after: &Catalogue) -> Vec<Arc<QueueSpec>> {
+    let exchanges = before.vhosts.values().flat_map(|vhost| vhost.exchanges.values());
+    let own_queues = exchanges.filter_map(|exchange| exchange.own_queue.as_ref());
+    let holding = own_queues.filter(|queue| holding_exchange(&queue.name).is_some());
+    holding.filter(|queue| after.queue_by_id(queue.id).is_none()).cloned().collect()
 }
 
 fn by_name(mut queues: Vec<Arc<QueueSpec>>) -> Vec<Arc<QueueSpec>> {

@@ -18,6 +18,8 @@ pub enum Risk {
     },
     /// The queue is deleted with its parked messages.
     ParkedDeletion,
+    /// The holding queue of a delayed-message exchange is deleted with the exchange.
+    ExchangeDeletion,
     /// The queue drops its oldest messages down to these limits.
     Length {
         /// The new `max-length`.

@@ -57,3 +57,11 @@ pub fn exchange_command(exchange: ExchangeInfo) -> Result<Command, AdminError> {
 pub fn binding_command(binding: BindingInfo) -> Result<Command, AdminError> {
     Ok(Command::Bind(binding.into_record()?))
 }
+
+/// Builds the command that removes a binding, for [`Operator::preview`](super::Operator::preview).
+///
+/// # Errors
+/// Returns an error if either end is the default exchange.
+pub fn unbinding_command(binding: BindingInfo) -> Result<Command, AdminError> {
+    Ok(Command::Unbind(binding.into_record()?))
+}

@@ -1,9 +1,10 @@
 //! The plans for virtual hosts, limits and global parameters.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use warren_broker::admin::{CountsTimeout, Subject};
-use warren_types::{QueueHost, QueueId};
+use warren_broker::admin::{Counts, CountsTimeout, Subject};
+use warren_types::{QueueHost, QueueId, QueueSpec};
 
 use super::{named, plural};
 use crate::api::ApiRequest;
@@ -138,29 +139,51 @@ impl ApiRequest<'_> {
 
     async fn add_vhost_queues(&self, plan: &mut Plan, vhost: &str) -> Result<(), ApiError> {
         let (reader, name) = (self.admin.reader(), vhost.to_owned());
-        let (queues, deleted) =
-            offload(move || (reader.queue_specs(Some(&name)), reader.deleted_specs(&name))).await?;
+        let read = move || {
+            (reader.queue_specs(Some(&name)), reader.deleted_specs(&name), reader.holding_specs(&name))
+        };
+        let (queues, deleted, holding) = offload(read).await?;
         // Clients declare and drop their temporary queues all the time, which is traffic.
         let lasting = queues.iter().filter(|queue| queue.exclusive.is_none() && !queue.auto_delete);
         plan.depend_on(&lasting.map(|queue| queue.id.0).collect::<Vec<_>>());
-        // A deleted queue may still have parked messages.
-        let hosted = Vec::from_iter(queues.iter().chain(&deleted).map(|queue| (queue.host, queue.id)));
-        let (hosts, ids): (BTreeSet<QueueHost>, BTreeSet<QueueId>) = hosted.iter().copied().unzip();
-        let counts = self.admin.counts_of(&hosted, CountsTimeout::Long).await;
-        let own = counts.iter().flat_map(|(_, counts)| counts).filter(|counts| ids.contains(&counts.queue));
-        let known: u64 = own.clone().map(|counts| counts.ready + counts.unacked + counts.delayed).sum();
-        let parked: u64 = own.map(|counts| counts.detail.parked.total().messages).sum();
+        // A deleted queue may still have parked messages and a history.
+        let specs = Vec::from_iter(queues.iter().cloned().chain(deleted));
+        let hosted = Vec::from_iter(specs.iter().chain(&holding).map(|queue| (queue.host, queue.id)));
+        let hosts: BTreeSet<QueueHost> = hosted.iter().map(|(host, _)| *host).collect();
+        let (counts, entries) = tokio::join!(
+            self.admin.counts_of(&hosted, CountsTimeout::Long),
+            self.admin.count_history_entries(specs.clone())
+        );
+        let sum = |queues: &[Arc<QueueSpec>], count: fn(&Counts) -> u64| -> u64 {
+            let ids: BTreeSet<QueueId> = queues.iter().map(|queue| queue.id).collect();
+            let all = counts.iter().flat_map(|(_, counts)| counts);
+            all.filter(|counts| ids.contains(&counts.queue)).map(count).sum()
+        };
+        let known = sum(&specs, |counts| counts.ready + counts.unacked + counts.delayed);
+        let parked = sum(&specs, |counts| counts.detail.parked.total().messages);
+        let held = sum(&holding, |counts| counts.ready + counts.delayed + counts.detail.dead_letters);
         let messages = match counts.len() == hosts.len() {
             true => plural(known, "message"),
             false => "an unknown number of messages".to_owned(),
         };
-        plan.preview.messages_removed = known + parked;
+        plan.preview.messages_removed = known + parked + held;
         plan.lose(format!(
             "this permanently deletes {} with {messages}, and all exchanges, bindings and policies",
             plural(queues.len(), "queue")
         ));
         if parked > 0 {
             plan.lose(format!("this erases {}", plural(parked, "parked message")));
+        }
+        if held > 0 {
+            plan.lose(format!("this removes {} from exchanges", plural(held, "delayed message")));
+        }
+        let (entries, is_complete) = entries?;
+        plan.preview.history_entries_removed = entries;
+        match (entries, is_complete) {
+            (0, true) => {}
+            (1, true) => plan.lose("this erases 1 history entry"),
+            (_, true) => plan.lose(format!("this erases {entries} history entries")),
+            (_, false) => plan.lose("this erases an unknown number of history entries"),
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The plans for deleting queues, exchanges and bindings.
 
-use warren_broker::admin::{BindingInfo, Command, Subject};
+use warren_broker::admin::{BindingInfo, Command, Subject, unbinding_command};
 
 use super::{named, plural};
 use crate::api::ApiRequest;
@@ -54,13 +54,16 @@ impl ApiRequest<'_> {
     pub(crate) async fn planned_delete_exchange(&self, vhost: &str, name: &str) -> Result<Reply, ApiError> {
         let plan = || async move {
             let subject = Subject::Exchange { vhost: vhost.to_owned(), name: name.to_owned() };
+            let mut plan = self.plan([subject]).await?;
+            let outgoing = self.admin.reader().bindings_from(vhost, name);
             // The command also finds the messages that a delayed-message exchange holds.
             let command =
                 Command::DeleteExchange { vhost: vhost.to_owned(), name: name.to_owned(), if_unused: false };
-            let mut plan = self.plan_commands([subject], vec![command]).await?;
+            if outgoing.is_empty() || !self.flag("if-unused") {
+                self.add_effects(&mut plan, vec![command]).await?;
+            }
             self.exchange(vhost, name)?;
             plan.select([format!("exchange '{name}' in vhost '{vhost}'")]);
-            let outgoing = self.admin.reader().bindings_from(vhost, name);
             let mut destinations: Vec<String> = outgoing.iter().map(|one| one.destination.clone()).collect();
             destinations.dedup();
             match (outgoing.len(), self.flag("if-unused")) {
@@ -89,6 +92,11 @@ impl ApiRequest<'_> {
         self.planned_if_asked(plan, self.delete_exchange(vhost, name)).await
     }
 
+    /// Returns whether removing the binding can delete its source, and with it the delayed messages that an exchange holds.
+    pub(crate) fn may_delete_source(&self, binding: &BindingInfo) -> bool {
+        self.admin.exchange(&binding.vhost, &binding.source).is_some_and(|source| source.auto_delete)
+    }
+
     pub(crate) async fn planned_delete_binding(
         &self,
         [vhost, source, destination]: [&str; 3],
@@ -105,6 +113,9 @@ impl ApiRequest<'_> {
             let binding = self.find_binding(vhost, source, destination, to_queue, properties)?;
             let key = &binding.routing_key;
             self.check_topic_permission(vhost, source, key).await?;
+            if self.may_delete_source(&binding) {
+                self.add_effects(&mut plan, vec![unbinding_command(binding.clone())?]).await?;
+            }
             plan.select([format!(
                 "the binding of {kind} '{destination}' to exchange '{source}' with key '{key}'"
             )]);

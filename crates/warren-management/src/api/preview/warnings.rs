@@ -7,7 +7,7 @@ use serde_json::Value;
 use warren_api::{list_names, policy_kind};
 use warren_broker::admin::{
     Action, ChangedQueues, Effects, FederationEnd, Loss, PolicyChange, Risk, SettingChange, SettingValue,
-    SkipCause, UnappliedPolicy,
+    SkipCause, UnappliedPolicy, holding_exchange,
 };
 use warren_types::QueueSpec;
 
@@ -37,12 +37,9 @@ pub(super) fn warnings(effects: &Effects) -> Vec<String> {
     let all = Warnings::of(effects);
     // Each loss has its own total, so two of them are never merged.
     let losses = effects.losses.iter().map(|loss| {
-        sentence(
-            "queue",
-            &loss.vhost,
-            loss.queues.iter().map(|queue| &*queue.name).collect(),
-            &describe_loss(loss),
-        )
+        let noun = if loss.risk == Risk::ExchangeDeletion { "exchange" } else { "queue" };
+        let names = loss.queues.iter().map(|queue| holding_exchange(&queue.name).unwrap_or(&queue.name));
+        sentence(noun, &loss.vhost, names.collect(), &describe_loss(loss))
     });
     let total = effects.losses.len() + all.0.len();
     let mut sentences: Vec<String> = losses.chain(all.sentences()).take(WARNINGS_MAX).collect();
@@ -174,6 +171,7 @@ fn describe_loss(loss: &Loss) -> String {
     let (cause, verb, is_estimate, [one, many]) = match loss.risk {
         Risk::Deletion { .. } => ("the deletion", "remove", false, MESSAGES),
         Risk::ParkedDeletion => ("the deletion", "erase", false, PARKED),
+        Risk::ExchangeDeletion => ("the deletion", "remove", false, ["delayed message", "delayed messages"]),
         Risk::Length { max_bytes, dead_letters, .. } => {
             ("the length limit", drop(dead_letters), max_bytes.is_some(), MESSAGES)
         }

@@ -44,7 +44,7 @@ impl ApiRequest<'_> {
             return Ok(usual);
         }
         let mut commands = self.stage_commands(changes, &usual)?;
-        commands.extend(self.deletion_commands(&changes.removals));
+        commands.extend(self.deletion_commands(&changes.removals)?);
         self.add_effects(plan, commands).await?;
         let mut first_loss = None;
         for order in ORDERS {

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use warren_api::{Difference, Parameter, list_names};
-use warren_broker::admin::{AdminError, BindingInfo, Command, CountsTimeout, ExchangeInfo, PolicyInfo};
+use warren_broker::admin::{
+    AdminError, BindingInfo, Command, CountsTimeout, ExchangeInfo, PolicyInfo, unbinding_command,
+};
 use warren_types::QueueSpec;
 use warren_types::queue_arguments::QueueKind;
 
@@ -67,14 +69,16 @@ impl Removals {
 
 impl ApiRequest<'_> {
     /// Returns the commands that delete the queues and exchanges, for a preview.
-    pub(super) fn deletion_commands(&self, removals: &Removals) -> Vec<Command> {
+    pub(super) fn deletion_commands(&self, removals: &Removals) -> Result<Vec<Command>, AdminError> {
         let queues = removals.queues.iter().map(|queue| self.admin.prune_command(queue));
+        let bindings = removals.bindings.iter().filter(|binding| self.may_delete_source(binding));
+        let bindings = bindings.cloned().map(unbinding_command);
         let exchanges = removals.exchanges.iter().map(|exchange| Command::DeleteExchange {
             vhost: exchange.vhost.clone(),
             name: exchange.name.clone(),
             if_unused: false,
         });
-        queues.chain(exchanges).collect()
+        queues.map(Ok).chain(bindings).chain(exchanges.map(Ok)).collect()
     }
 
     /// Returns a warning if a queue to delete has consumers. The preview reports a leader that does not respond.
