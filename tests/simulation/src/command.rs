@@ -34,6 +34,7 @@ Faults (at most one; --dense if a workload is given):
     --maintenance     graceful restarts, with plain clients instead of workloads
     --partitions      long partitions and pauses, with plain clients instead of workloads
     --careless        an operator removes nodes, reverts and swaps disks, and sets clocks wrong
+    --repairs         nodes fail, return and join, the number of copies changes, and the cluster repairs itself
 Workloads (any number):
     --amqp            AMQP 0-9-1 clients of queues with random arguments and policies
     --amqp10          AMQP 1.0 clients of the same queues

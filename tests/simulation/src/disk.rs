@@ -34,6 +34,8 @@ struct State {
     full: bool,
     /// The free space that the disk reports.
     free_bytes: u64,
+    /// The space in use that the disk reports.
+    used_bytes: u64,
     /// Number of segments that have become body files.
     links: u64,
     rng: Rng,
@@ -59,6 +61,7 @@ impl Disk {
             broken: false,
             full: false,
             free_bytes: u64::MAX,
+            used_bytes: 0,
             links: 0,
             rng,
         })))
@@ -157,6 +160,10 @@ impl Disk {
         self.0.lock().free_bytes = bytes;
     }
 
+    pub(crate) fn set_used_bytes(&self, bytes: u64) {
+        self.0.lock().used_bytes = bytes;
+    }
+
     fn call(&self, generation: u64) -> io::Result<()> {
         let mut state = self.0.lock();
         if state.generation != generation || state.has_lost_power {
@@ -212,6 +219,10 @@ struct File {
 impl LogDir for Directory {
     fn free_bytes(&self) -> io::Result<u64> {
         Ok(self.disk.0.lock().free_bytes)
+    }
+
+    fn used_bytes(&self) -> io::Result<u64> {
+        Ok(self.disk.0.lock().used_bytes)
     }
 
     fn list(&self) -> io::Result<Vec<u64>> {

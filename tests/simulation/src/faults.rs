@@ -79,6 +79,9 @@ pub(crate) enum Theme {
     /// Nodes are isolated or paused, while plain clients check bindings, emptiness and exclusive queues. No seed draws
     /// this theme.
     Partitions,
+    /// Nodes fail, return and join, and the numbers of copies change. The cluster must repair itself. No seed draws this
+    /// theme.
+    Repairs,
 }
 
 impl Theme {
@@ -95,6 +98,7 @@ impl Theme {
         Self::Careless,
         Self::Maintenance,
         Self::Partitions,
+        Self::Repairs,
     ];
 
     /// Returns the command-line option that selects this theme.
@@ -112,6 +116,7 @@ impl Theme {
             Self::Careless => "--careless",
             Self::Maintenance => "--maintenance",
             Self::Partitions => "--partitions",
+            Self::Repairs => "--repairs",
         }
     }
 
@@ -151,7 +156,7 @@ impl MembershipChanges {
     pub(crate) fn random(rng: &mut Rng, theme: Theme) -> Self {
         match theme {
             Theme::MembershipChurn => Self::Many,
-            Theme::Careless => Self::Some,
+            Theme::Careless | Theme::Repairs => Self::Some,
             Theme::Long if rng.chance_permille(400) => Self::Some,
             // Replicas take longer to move than the rest of a short run takes.
             Theme::Dense if rng.chance_permille(100) => Self::Some,

@@ -233,6 +233,17 @@ impl Machine {
         self
     }
 
+    /// Sets the node's zone and repair delay, from its next start.
+    pub(crate) fn configure_placement(&mut self, zone: Option<String>, repair_delay_s: u64) {
+        (self.config.zone, self.config.repair_delay_s) = (zone, repair_delay_s);
+    }
+
+    /// Fills 90% of the disk, which leaves too much free space for an alarm.
+    pub(crate) fn crowd_disk(&self) {
+        self.disk.set_used_bytes(90 * DISK_LIMIT);
+        self.disk.set_free_bytes(10 * DISK_LIMIT);
+    }
+
     /// Starts or ends a shortage of memory or disk space.
     pub(crate) fn set_shortage(&mut self, of: Shortage) {
         self.low_memory = of == Shortage::Memory;

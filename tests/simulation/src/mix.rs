@@ -81,7 +81,7 @@ impl Selection {
         let mut workloads = self.workloads.clone();
         if workloads.is_empty() {
             workloads = match theme {
-                Theme::Careless => BTreeSet::from([Workload::Amqp]),
+                Theme::Careless | Theme::Repairs => BTreeSet::from([Workload::Amqp]),
                 Theme::Recovery => {
                     BTreeSet::from([if rng.chance_permille(300) { Workload::Amqp10 } else { Workload::Amqp }])
                 }
@@ -105,6 +105,8 @@ impl Selection {
             workloads.insert(Workload::History);
         }
         let has_history_policy = rng.chance_permille(300) || self.has_history_policy;
+        // The number of copies can change only in the newest log format.
+        let has_hold = has_hold && theme != Theme::Repairs;
         Mix { theme, workloads, has_hold, has_history_policy, history_seed: rng.next() }
     }
 }

@@ -15,6 +15,7 @@ mod plain;
 mod policies;
 mod queue_history;
 mod queues;
+mod repairs;
 mod shard_recovery;
 mod standby;
 mod streams;
@@ -31,6 +32,7 @@ use std::time::Duration;
 use self::groups::GroupRun;
 use self::policies::Rollout;
 use self::queue_history::HistoryRun;
+use self::repairs::RepairRun;
 use self::streams::StreamRun;
 use self::upgrade::Upgrade;
 use crate::clients::{ClientContext, Controls};
@@ -80,6 +82,7 @@ struct World {
     streams: Option<StreamRun>,
     groups: Option<GroupRun>,
     queue_history: HistoryRun,
+    repairs: RepairRun,
     policies: Vec<Rollout>,
     alterers: Vec<alterations::Alterer>,
     delivered_bodies: early_deliveries::Bodies,
@@ -170,6 +173,7 @@ impl World {
             | Theme::MembershipChurn
             | Theme::NarrowLink
             | Theme::Careless
+            | Theme::Repairs
             | Theme::Maintenance
             | Theme::Partitions
             | Theme::Failovers
@@ -181,7 +185,7 @@ impl World {
         let controls = Arc::new(Controls { is_upgrading: mix.has_hold.into(), ..Controls::default() });
         // An accident takes long, and a few messages are enough to show a loss.
         let is_light = is_short
-            || mix.theme == Theme::Recovery
+            || matches!(mix.theme, Theme::Recovery | Theme::Repairs)
             || (mix.theme == Theme::Careless && rng.chance_permille(850));
         let context = ClientContext { net, history, trace, queues, is_light, controls };
         let clients = NodeRuntime::new()?;
@@ -195,6 +199,7 @@ impl World {
                 .has(Workload::Groups)
                 .then(|| GroupRun::new(GroupWorkload::new(context.clone(), &mut rng))),
             queue_history: HistoryRun::new(&mix, &context, &clients),
+            repairs: RepairRun::default(),
             policies: Vec::new(),
             alterers: Vec::new(),
             delivered_bodies: BTreeMap::new(),
@@ -232,7 +237,7 @@ impl World {
         let spare = if self.moves == MembershipChanges::None { 0 } else { 1 + rng.index(2) };
         let (nodes, replication) = match mix.theme {
             Theme::OneUnhealthy => (3, 3),
-            Theme::Failovers | Theme::Recovery => (5, 3),
+            Theme::Failovers | Theme::Recovery | Theme::Repairs => (5, 3),
             // A stream is also read through a node without a replica.
             Theme::Dense | Theme::Long if has_streams => {
                 rng.of([(3, 3), (3, 3), (3, 3), (4, 3), (4, 3), (5, 5)])
@@ -264,6 +269,7 @@ impl World {
     }
 
     fn run_scenario(&mut self, plan: &Plan) {
+        self.configure_repairs();
         for host in 1..=plan.nodes {
             self.start(host);
         }
@@ -286,6 +292,8 @@ impl World {
             self.maintain_nodes();
         } else if self.mix.theme == Theme::Partitions {
             self.partition_nodes();
+        } else if self.mix.theme == Theme::Repairs {
+            self.provoke_repairs();
         } else if self.mix.theme == Theme::Careless {
             self.start_clients();
             if self.operate_carelessly().is_break() {
@@ -297,6 +305,7 @@ impl World {
         }
         self.end_faults();
         self.finish_workloads();
+        self.check_placement_rests();
         self.check_replicas_converge();
         let kept = self.machines.iter().map(|machine| machine.disk.links()).sum();
         self.count("KeptSegments", kept);
@@ -321,6 +330,7 @@ impl World {
         self.poll_policies(now);
         self.poll_alterations(now);
         self.poll_upgrade(now);
+        self.poll_repairs(now);
         self.net.deliver();
         for host in 1..=self.machines.len() {
             if self.paused_until.contains_key(&host) {

@@ -113,6 +113,11 @@ fn nodes_join_and_leave_without_a_loss() {
 }
 
 #[test]
+fn the_cluster_repairs_itself() {
+    pass_until_counted("--repairs", &["LostNodes", "Repairs", "CancelledMoves", "CopyChanges"]);
+}
+
+#[test]
 fn degraded_network_causes_no_elections_or_redeliveries() {
     assert!(pass(1, "--slow-network --amqp").contains("DistantFailovers"));
     pass_until_counted("--narrow-link --amqp", &["StalledNodes"]);

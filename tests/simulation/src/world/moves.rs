@@ -127,7 +127,7 @@ impl World {
             return Some(format!("not settled on {:?}; {}", known.members, self.nodes()));
         }
         let mut replicas = Vec::new();
-        for member in &known.members {
+        for member in known.members.iter().filter(|member| !self.repairs.dead_nodes.contains(member)) {
             match self.machine_of(*member) {
                 Some(machine) => replicas.push(machine.replica(shard)),
                 None => return Some(format!("{member} is not up; {}", self.nodes())),

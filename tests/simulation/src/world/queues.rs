@@ -25,6 +25,7 @@ impl World {
         let protocols: Vec<Workload> =
             [Workload::Amqp10, Workload::Amqp].into_iter().filter(|one| self.mix.has(*one)).collect();
         let publishers = match self.mix.theme {
+            Theme::Repairs => 1,
             Theme::NarrowLink => 6,
             // Runs with few faults publish more, so they get fewer publishers.
             Theme::Dense | Theme::OneUnhealthy | Theme::Recovery | Theme::Careless => 1 + self.rng.index(2),
