@@ -5,12 +5,12 @@
 
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
+use warren_catalogue::is_stream;
 use warren_catalogue::quota::{ROUND, Space};
-use warren_catalogue::{is_hidden, is_stream};
 use warren_message::amqp10::{Sections, Value};
 use warren_message::chunk::split_chunk;
 use warren_message::{Properties, clear_cycle_markers};
-use warren_types::{AmqpError, Message, MessageFormat, QueueSpec, ReplyCode, SessionPublish};
+use warren_types::{Message, MessageFormat, QueueSpec, SessionPublish};
 
 use super::Operator;
 use super::admin::{AdminError, Imported, ReplayMessage};
@@ -46,11 +46,6 @@ impl Operator {
             let spec = self.find(vhost, queue)?;
             check_not_locked(&spec)?;
             check_not_internal(vhost, queue)?;
-            // An exchange would route the messages of its own queue, without a check of permissions.
-            if is_hidden(queue) {
-                let text = format!("queue '{queue}' in vhost '{vhost}' is reserved for the broker");
-                return Err(AmqpError::new(ReplyCode::PreconditionFailed, text).into());
-            }
             if let Err(error) = self.broker.check_admitting() {
                 return Ok(Imported { stopped: Some(error.text), ..Imported::default() });
             }
