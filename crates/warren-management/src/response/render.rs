@@ -52,7 +52,7 @@ pub(crate) async fn response(
         }
         Reply::Lines(lines) => {
             let write = move || {
-                writer.append(&String::from_utf8_lossy(&lines.build()));
+                writer.append(&lines.build());
                 writer.finish()
             };
             return Ok(reply::text(reply::JSON_LINES, offload(write).await?));

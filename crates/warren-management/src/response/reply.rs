@@ -29,7 +29,7 @@ pub(crate) enum Reply {
     /// A list whose items are built one at a time as they are written.
     Listing(Box<dyn Listing>),
     /// 200 with JSON Lines, which are written on a blocking thread.
-    Lines(Deferred<Vec<u8>>),
+    Lines(Deferred<String>),
     /// 201: the object was created.
     Created,
     /// 201 with the location of the new object.

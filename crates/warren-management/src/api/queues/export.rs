@@ -1,5 +1,7 @@
 //! Returns a page of a queue's export, as JSON Lines.
 
+use std::fmt::Write as _;
+
 use sha2::{Digest as _, Sha256};
 use warren_api::{ExportFingerprint, ExportLine, ExportSummary, UnshippedMessage};
 use warren_broker::admin::{Export, Exported, describe_exported};
@@ -10,7 +12,7 @@ use crate::api::ApiRequest;
 use crate::api::saved_messages::describe_message;
 use crate::error::ApiError;
 use crate::request::body::integer;
-use crate::response::reply::{Deferred, Reply};
+use crate::response::reply::{Deferred, Reply, to_value};
 
 impl ApiRequest<'_> {
     pub(crate) async fn export_messages(&self, vhost: &str, queue: &str) -> Result<Reply, ApiError> {
@@ -43,15 +45,14 @@ impl ApiRequest<'_> {
     }
 }
 
-fn write_page(vhost: &str, queue: &str, page: Exported) -> Vec<u8> {
+fn write_page(vhost: &str, queue: &str, page: Exported) -> String {
     let Exported { messages, next, examined, total, became_due_by } = page;
     let mut summary =
         ExportSummary { messages: 0, examined, total, next, scheduled: Vec::new(), became_due: Vec::new() };
-    let mut text = Vec::new();
+    let mut text = String::new();
     let mut write = |line: ExportLine| {
-        // This cannot fail, because all maps in the API's types have string keys.
-        let _infallible = serde_json::to_writer(&mut text, &line);
-        text.push(b'\n');
+        // A `Value` is formatted by code of serde_json, which is optimized even in builds in which this crate is not.
+        let _infallible = writeln!(text, "{}", to_value(&line));
     };
     for stored in messages {
         let fingerprint = |due_at| ExportFingerprint { hash: hash(&stored.message), due_at };
