@@ -169,7 +169,7 @@ pub(super) static ROUTES: &[Route] = routes! {
         => call!(|api| api.finalize_upgrade().await);
     /// Recover a shard that has lost its majority
     #[planned]
-    POST "/api/warren/shards/{shard}/recover" [Administrator] Ignored Operational ?RECOVER_SHARD -> NoContent
+    POST "/api/warren/shards/{shard}/recover" [Administrator] Ignored Audited ?RECOVER_SHARD -> NoContent
         => call!(|api, shard| api.recover_shard(shard).await);
     /// Get the number of node failures that the cluster tolerates now
     GET "/api/warren/redundancy" [Monitoring] Ignored Read -> Object(Redundancy)
