@@ -124,6 +124,18 @@ impl Shared {
         self.peers.table().get(&node).map(leader_claims::halted_groups).unwrap_or_default()
     }
 
+    /// Returns the shards of which a node still has a replica from before their recovery.
+    pub(crate) fn outdated_on(&self, node: NodeId) -> BTreeSet<GroupId> {
+        if node == self.options.node {
+            return self.soundness.outdated();
+        }
+        let table = self.peers.table();
+        table
+            .get(&node)
+            .map(|peer| leader_claims::announced_groups(peer, leader_claims::outdated))
+            .unwrap_or_default()
+    }
+
     /// Whether the local replica has every entry that this node has ever acknowledged, and so may lead.
     pub(crate) fn may_campaign(&self, group: GroupId) -> bool {
         !self.tombstones.is_set(group) && self.soundness.fence(group) == Fence::Open

@@ -2,13 +2,15 @@
 
 import json
 import subprocess
+import time
 from dataclasses import dataclass
 
 import pytest
-from kit import amqp, problems, standby
+from kit import amqp, problems, standby, stream
 from kit.cluster import Node
 from kit.http import http
 from kit.network import Network
+from kit.stream_codec import Key
 from kit.wait import eventually
 
 pytestmark = pytest.mark.limit(400)
@@ -211,7 +213,7 @@ def test_every_kind_of_queue_works_after_a_recovery_and_a_standby_copies_the_sha
         "stream": {"x-queue-type": "stream"},
     }
     with (
-        standby.cluster(binary, tmp_path / "east", size=5, shards=SHARDS) as east,
+        stream.speak_streams(standby.cluster(binary, tmp_path / "east", size=5, shards=SHARDS)) as east,
         standby.cluster(binary, tmp_path / "west", size=1, shards=SHARDS) as west,
     ):
         accident = Accident.plan(east)
@@ -229,12 +231,21 @@ def test_every_kind_of_queue_works_after_a_recovery_and_a_standby_copies_the_sha
         publish(LOST)
         # The standby is then ahead of the surviving copy.
         standby.wait_for_cut(west)
+        reader = open_channel(accident.home)
+        reader.call(1, "basic.qos", prefetch_count=10)
+        reader.consume(1, "stream-1", arguments={"x-stream-offset": "first"})
+        assert bodies(reader.deliveries(6)) == KEPT + LOST
+        native = stream.Connection(("127.0.0.1", accident.home.stream_port)).login()
+        native.subscribe("stream-1").records(6)
         accident.lose_majority()
         for shard in range(1, SHARDS + 1):
             status, output = recover(accident.home, "--force", shard=shard)
             assert status == 0 or "has a majority" in output, output
             assert shard != 1 or "streams assign the offsets of their lost messages again" in output
         publish(NEW)
+        # These consumers would skip the new messages, which have the offsets of the lost ones.
+        reader.expect("basic.cancel", 1)
+        native.expect(Key.METADATA_UPDATE)
         standby.wait_for_cut(west)
         standby.succeed(west, "verify")
         status, output = recover(west.nodes[0], "--force")
@@ -250,6 +261,53 @@ def test_every_kind_of_queue_works_after_a_recovery_and_a_standby_copies_the_sha
                 assert message.body == body, kind
                 client.send(1, "basic.ack", delivery_tag=message.delivery_tag)
             client.call(1, "basic.cancel", consumer_tag=tag)
+
+
+def test_partitioned_replicas_stay_closed_and_get_no_new_replica_until_they_are_set_aside(binary, tmp_path):
+    cluster = standby.cluster(binary, tmp_path, size=5, shards=SHARDS).without_locality()
+    with Network(cluster) as network, cluster:
+        accident = Accident.plan(cluster)
+        home, victims = accident.home, accident.victims
+        names = [victim.name for victim in victims]
+        for victim in victims:
+            for node in cluster.nodes:
+                if node is not victim:
+                    network.partition(victim, node)
+        eventually(lambda: recover(home, "--force")[0] == 0, "the shard is recovered", 90)
+        for victim, other in (victims, reversed(victims)):
+            problems.reported(victim, "node_down", other.name)
+        time.sleep(6)  # a shorter partition does not count
+        seen = [victim.log_path.stat().st_size for victim in victims]
+        # A file in its place makes the salvage fail.
+        blocked = victims[0].data_path / "salvage"
+        blocked.touch()
+
+        network.partitioned = [pair for pair in network.partitioned if pair != set(victims)]
+
+        def has_leader():
+            leaders = {shard_on(victim)["leader"] for victim in victims}
+            return len(leaders) == 1 and leaders <= set(names)
+
+        eventually(has_leader, "they elect a leader", 90)
+        for victim, other in (victims, reversed(victims)):
+            problems.cleared(victim, "node_down", text=other.name)
+        network.heal()
+        eventually(lambda: "failed to set aside" in victims[0].log_path.read_text(), "the salvage fails", 90)
+        for victim, start in zip(victims, seen, strict=True):
+            lines = victim.log_path.read_bytes()[start:].decode().splitlines()
+            hosted = [line for line in lines if "became shard leader" in line and "shard=1 " in line]
+            assert all(int(line.split("term=")[1].split()[0]) > 10**8 for line in hosted), hosted
+
+        # Only three nodes are left for the shard, and one of them cannot take it.
+        others = [node for node in cluster.nodes if node not in victims and node is not accident.survivor]
+        for node in others:
+            assert http(home, "POST", f"/warren/nodes/{node.name}/drain", {})[0] == 204
+        eventually(
+            lambda: (now := shard_on(home))["settled"] and names[1] in now["members"],
+            "the other one does",
+            120,
+        )
+        assert names[0] not in shard_on(home)["members"]
 
 
 def test_a_recovery_is_refused_unless_it_is_needed_and_possible(binary, tmp_path):

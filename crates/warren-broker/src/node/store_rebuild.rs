@@ -5,6 +5,7 @@
 //! The old store is deleted once the cluster has removed the old node, because the other nodes then hold all
 //! of its data, or as soon as the rebuild needs its space. The new store links its intact files. Each step is one rename, so the next start can resume after a crash.
 
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 use warren_config::BrokerConfig;
-use warren_proto::catalogue::NodeRecord;
+use warren_proto::catalogue::{NodeRecord, ShardRecovery};
 use warren_raft::blocking;
 use warren_rpc::tls::Security;
 use warren_rpc::{ClusterId, Hello, Peers};
@@ -20,6 +21,7 @@ use warren_store::{Store, StoreError};
 use warren_types::{Condition, NodeId};
 
 use super::identity::{self, store_directory};
+use super::private_files::SALVAGE_DIR;
 use super::scrub;
 use crate::context::Broker;
 
@@ -205,15 +207,24 @@ pub(crate) async fn follow(broker: Arc<Broker>, running: CancellationToken) {
         if (is_gone || needs_space) && !cleared {
             cleared = true;
             let (quarantine_path, store) = (directory.join(QUARANTINE_DIR), broker.raft().store().clone());
+            let recoveries: Vec<ShardRecovery> = {
+                let catalogue = broker.catalogue().read();
+                catalogue.shards().filter_map(|record| catalogue.shard_recovery(record.shard)).collect()
+            };
+            let salvage = directory.join(SALVAGE_DIR);
             let delete = move || {
                 if is_gone {
                     store.release_donor();
                 }
-                std::fs::remove_dir_all(quarantine_path)
+                discard_quarantine(&quarantine_path, &salvage, former.unwrap_or(NodeId(0)), &recoveries)
             };
             match blocking(delete).await {
-                Ok(Ok(())) if is_gone => info!("node rebuilt; deleted the corrupt store"),
-                Ok(Ok(())) => warn!("deleted the corrupt store, because the rebuild needs its disk space"),
+                Ok(Ok(Some(kept))) => warn!(
+                    directory = %kept.display(),
+                    "kept the corrupt store, because it may have a replica from before a shard's recovery"
+                ),
+                Ok(Ok(None)) if is_gone => info!("node rebuilt; deleted the corrupt store"),
+                Ok(Ok(None)) => warn!("deleted the corrupt store, because the rebuild needs its disk space"),
                 Ok(Err(error)) => warn!(%error, "failed to delete the corrupt store"),
                 Err(_) => {}
             }
@@ -225,6 +236,29 @@ pub(crate) async fn follow(broker: Arc<Broker>, running: CancellationToken) {
             () = warren_raft::pause(REBUILD_CHECK_INTERVAL), if !cleared => {}
         }
     }
+}
+
+/// Deletes the old store, unless it may have a replica from before a shard's recovery, whose messages the other nodes
+/// may lack. It then becomes the store of a new directory in `salvage`, which is returned.
+fn discard_quarantine(
+    quarantine: &Path,
+    salvage: &Path,
+    former: NodeId,
+    recoveries: &[ShardRecovery],
+) -> std::io::Result<Option<PathBuf>> {
+    let is_preserved = |recovery: &ShardRecovery| {
+        let name = format!("shard-{}-generation-{}", recovery.shard, recovery.generation.0.saturating_sub(1));
+        (recovery.node == former && recovery.is_finished) || salvage.join(name).exists()
+    };
+    if recoveries.iter().all(is_preserved) {
+        return std::fs::remove_dir_all(quarantine).map(|()| None);
+    }
+    let kept = salvage.join(format!("node-{:016x}", former.0));
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&kept)?;
+    identity::sync(salvage)?;
+    std::fs::rename(quarantine, store_directory(&kept))?;
+    identity::sync(&kept)?;
+    Ok(Some(kept))
 }
 
 /// Returns the path to which a corrupt store is moved.
@@ -281,6 +315,24 @@ mod tests {
         assert!(!store_directory(directory).exists());
         assert_eq!(std::fs::read_to_string(directory.join(QUARANTINE_DIR).join("CURRENT")).unwrap(), "old");
         assert_eq!(former(directory), Some(node));
+    }
+
+    #[test]
+    fn an_old_store_is_kept_if_it_may_have_a_replica_from_before_a_recovery() {
+        for (chosen, is_salvaged, is_kept) in [(2, false, true), (2, true, false), (1, false, false)] {
+            let directory = tempfile::tempdir().unwrap();
+            let (quarantine, salvage) =
+                (quarantine_path(directory.path()), directory.path().join(SALVAGE_DIR));
+            std::fs::create_dir_all(quarantine.join("log")).unwrap();
+            if is_salvaged {
+                std::fs::create_dir_all(salvage.join("shard-3-generation-0")).unwrap();
+            }
+            let (shard, generation) = (warren_types::ShardId(3), warren_types::Generation(1));
+            let recovery = ShardRecovery { shard, generation, node: NodeId(chosen), is_finished: true };
+            let kept = discard_quarantine(&quarantine, &salvage, NodeId(1), &[recovery]).unwrap();
+            assert_eq!(kept.is_some_and(|kept| store_directory(&kept).join("log").exists()), is_kept);
+            assert!(!quarantine.exists());
+        }
     }
 
     #[test]

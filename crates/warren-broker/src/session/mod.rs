@@ -318,7 +318,8 @@ impl SessionTask {
                         self.was_attached = false;
                         self.outbox.clear();
                         if let QueueHost::Shard(shard) = self.host {
-                            self.home.set_generation(self.sessions.cluster.raft().generation(shard));
+                            let generation = self.sessions.cluster.raft().generation(shard);
+                            self.home.set_generation(generation, &mut self.outputs);
                         }
                         self.home.connected(self.epoch, &mut self.outputs);
                         link = Some(connected);

@@ -202,11 +202,16 @@ impl HomeSession {
     }
 
     /// Records the shard's generation, before [`connected`](Self::connected). After a recovery, the deliveries that
-    /// clients hold are void: their claims, settlements and returns affect no message.
-    pub fn set_generation(&mut self, generation: Generation) {
+    /// clients hold are void: their claims, settlements and returns affect no message. Stream consumers are cancelled,
+    /// because new messages get the offsets of lost ones, which these consumers would skip.
+    pub fn set_generation(&mut self, generation: Generation, outputs: &mut Vec<HomeOutput>) {
         if generation > self.generation {
             (self.generation, self.recovered_seq) = (generation, self.first_seq - 1);
             self.holding.void_all(&mut self.void);
+            let readers = self
+                .consumers
+                .extract_if(.., |_, consumer| consumer.reported && consumer.subscribe.offset.is_some());
+            outputs.extend(readers.map(|(subscription, _)| HomeOutput::Cancelled { subscription }));
         }
     }
 

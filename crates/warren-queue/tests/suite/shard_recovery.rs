@@ -10,7 +10,7 @@ use warren_types::{AckMode, Generation, NodeId, Position, PositionRange, Request
 fn attach(home: &mut HomeSession, generation: u64) -> (Attach, Vec<u64>) {
     let (mut outputs, epoch) = (Vec::new(), generation + 1);
     home.disconnected();
-    home.set_generation(Generation(generation));
+    home.set_generation(Generation(generation), &mut outputs);
     home.connected(epoch, &mut outputs);
     home.on_frame(LeaderFrame::Attached { epoch, last_seq: 0, opened_at: 0 }, &mut outputs);
     let HomeOutput::Send(HomeFrame::Attach(attach)) = outputs.remove(0) else { panic!("{outputs:?}") };

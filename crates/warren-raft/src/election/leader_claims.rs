@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use warren_rpc::PeerStatus;
-use warren_types::{GroupId, NodeId, ShardId, Term, fnv};
+use warren_types::{Generation, GroupId, NodeId, ShardId, Term, fnv};
 
 use crate::replication::wire::{Malformed, Reader};
 
@@ -27,6 +27,11 @@ pub(crate) const SAVED_MESSAGES: Claim = Claim { group: GroupId(u32::MAX - 4), .
 /// Returns the sentinel claim with which a node announces that its replica of a group has halted.
 pub(crate) const fn halted(group: GroupId) -> Claim {
     Claim { group: GroupId(u32::MAX - 2), members: group.0, ..STOPPING }
+}
+
+/// Returns the sentinel claim with which a node announces that it still has a replica from before a shard's recovery.
+pub(crate) const fn outdated(group: GroupId) -> Claim {
+    Claim { group: GroupId(u32::MAX - 5), members: group.0, ..STOPPING }
 }
 
 /// Returns the sentinel claim with which a run of a node announces that it will serve no client and no queue again.
@@ -115,6 +120,15 @@ impl LeaderClaims {
         self.0.lock().get(&group).map(|(leader, _)| *leader)
     }
 
+    /// Like [`Self::leader`], but ignores a claim from before `generation`.
+    pub(crate) fn leader_since(&self, group: GroupId, generation: Generation) -> Option<NodeId> {
+        let claims = self.0.lock();
+        claims
+            .get(&group)
+            .filter(|(_, claim)| Generation::of(claim.term) >= generation)
+            .map(|(leader, _)| *leader)
+    }
+
     pub(crate) fn take(&self, from: NodeId, claims: &[Claim]) {
         let mut known = self.0.lock();
         for claim in claims {
@@ -134,9 +148,14 @@ pub(crate) fn leads_metadata(peer: &PeerStatus) -> bool {
 
 /// Returns the groups whose replicas a peer has announced as halted.
 pub(crate) fn halted_groups(peer: &PeerStatus) -> BTreeSet<GroupId> {
+    announced_groups(peer, halted)
+}
+
+/// Returns the groups for which a peer has sent a sentinel claim.
+pub(crate) fn announced_groups(peer: &PeerStatus, sentinel: fn(GroupId) -> Claim) -> BTreeSet<GroupId> {
     let claims = decode(peer.gossip.clone()).unwrap_or_default().into_iter();
     claims
-        .filter(|claim| *claim == halted(GroupId(claim.members)))
+        .filter(|claim| *claim == sentinel(GroupId(claim.members)))
         .map(|claim| GroupId(claim.members))
         .collect()
 }

@@ -66,6 +66,7 @@ pub(crate) fn publish_now(shared: &Shared) {
     claims.extend(shared.exiting.load(Ordering::Acquire).then(|| exiting(shared.options.incarnation)));
     claims.extend(shared.has_saved_messages.load(Ordering::Acquire).then_some(SAVED_MESSAGES));
     claims.extend(shared.soundness.halted().into_iter().map(halted));
+    claims.extend(shared.soundness.outdated().into_iter().map(super::leader_claims::outdated));
     shared.peers.set_gossip(encode(&claims));
 }
 

@@ -8,7 +8,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use warren_proto::shard::{AppliedRecord, OpeningState};
-use warren_rpc::{ClockVerdict, PeerStatus};
+use warren_rpc::ClockVerdict;
 use warren_types::{LogIndex, NodeId, ShardId, Term};
 
 use crate::Proposer;
@@ -77,6 +77,7 @@ pub(crate) async fn track(shared: Arc<Shared>, group: Arc<Group>) {
         leading: None,
         last: None,
         expired_checks: 0,
+        isolation: fence::Isolation::new(),
     };
     loop {
         let was_confirmed = shared.catalogue_confirmed.is_cancelled();
@@ -116,6 +117,7 @@ struct LeadershipTracker {
 
     /// The number of consecutive checks that found the lease expired.
     expired_checks: u32,
+    isolation: fence::Isolation,
 }
 
 impl LeadershipTracker {
@@ -136,6 +138,8 @@ impl LeadershipTracker {
         }
         let Machine::Shard(machine) = &self.group.machine else { return };
         let machine = Arc::clone(machine);
+        // This comes first, so that `may_serve` sees what the read has brought.
+        let may_open = self.isolation.poll(&self.shared, &self.group);
         // A host stamps and expires messages, so its clock must agree with the majority's.
         let clock = is_leader.then(|| self.shared.peers.clock_verdict());
         let hosts = is_leader
@@ -155,7 +159,7 @@ impl LeadershipTracker {
                 tracing::debug!(group = %self.group.id, has_lease, "leader lease changed");
                 leading.has_lease.send_replace(has_lease);
             }
-            None if hosts && has_lease && clock == Some(ClockVerdict::Plausible) => {
+            None if hosts && may_open && has_lease && clock == Some(ClockVerdict::Plausible) => {
                 self.begin(term, &machine)
             }
             Some(_) | None => {}
@@ -176,11 +180,7 @@ impl LeadershipTracker {
     /// Whether an expired lease is likely to be renewed, because a majority is still connected and is only
     /// responding slowly.
     fn expects_renewal(&self, silence: Duration) -> bool {
-        let (me, table) = (self.shared.options.node, self.shared.peers.table());
-        let voters = change::voters(&self.group);
-        let is_connected =
-            |node: &&NodeId| **node == me || table.get(node).is_some_and(PeerStatus::is_connected);
-        voters.iter().filter(is_connected).count() * 2 > voters.len()
+        fence::has_connected_majority(&self.shared, &self.group)
             && silence < LEASE + SUSPEND_MAX + self.shared.peers.extra_timeout()
     }
 

@@ -84,11 +84,14 @@ pub(crate) fn agreed_voters(group: &Group) -> BTreeSet<NodeId> {
 
 /// Asks a group's leader for its committed voters. Returns an empty set if no leader is reachable.
 pub(crate) async fn query_voters(shared: &Shared, group: GroupId) -> BTreeSet<NodeId> {
+    // A leader from before a shard's recovery may not have stopped yet.
+    let generation =
+        group.shard().map(|shard| shared.catalogue.read().shard_generation(shard)).unwrap_or_default();
     let here = shared.groups.get(group).filter(|group| group.is_leader());
-    if let Some(here) = here {
+    if let Some(here) = here.filter(|here| here.vote().leader_id.term >= generation.first_term().0) {
         return agreed_voters(&here);
     }
-    let Some(leader) = shared.leader_claims.leader(group) else { return BTreeSet::new() };
+    let Some(leader) = shared.leader_claims.leader_since(group, generation) else { return BTreeSet::new() };
     let response = shared.peers.call(leader, group, kind::VOTERS, Bytes::new(), REQUEST_TIMEOUT).await;
     response.ok().and_then(|response| decode_voters(response).ok()).unwrap_or_default()
 }

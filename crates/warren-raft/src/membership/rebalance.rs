@@ -85,7 +85,15 @@ impl TermState {
             return;
         }
         removal::retire_replaced_nodes(shared, leader, &view).await;
-        let moves = next_moves(&view, CONCURRENT_MOVES_MAX);
+        let mut moves = next_moves(&view, CONCURRENT_MOVES_MAX);
+        // The catalogue refuses to move a shard during its recovery, and a refusal ends the pass.
+        moves.retain(|moved| {
+            shared
+                .catalogue
+                .read()
+                .shard_recovery(moved.record.shard)
+                .is_none_or(|recovery| recovery.is_finished)
+        });
         for moved in &moves {
             let Some(shard) = view.shards.iter().find(|shard| shard.record.shard == moved.record.shard)
             else {

@@ -120,7 +120,8 @@ async fn check_shards_counting(
     Err(format!(
         "these shards have no majority without this node, which may hold the only copy of their messages: {}. \
          Keep its data directory. If other nodes are down, start them and then restart this node. If none \
-         are down or they are lost, the shards cannot be rebuilt: restore the cluster from a backup",
+         are down or they are lost, run `warren shards recover` for each of these shards, or restore the \
+         cluster from a backup",
         at_risk.join(", ")
     ))
 }

@@ -8,7 +8,7 @@ use warren_catalogue::planner::{ClusterView, Demand, RequestScan, Timers};
 use warren_catalogue::{Feature, ShardRecord};
 use warren_proto::catalogue::PlacementRecord;
 use warren_proto::standby::Role;
-use warren_types::{Condition, Conditions, GroupId, NodeId, ShardId};
+use warren_types::{Condition, Conditions, Generation, GroupId, NodeId, ShardId};
 
 use crate::context::Shared;
 use crate::membership::change;
@@ -29,10 +29,14 @@ pub(super) fn current_view(shared: &Shared) -> ClusterView {
         node.sound = conditions.is_some_and(Conditions::is_sound);
         node.has_disk_alarm =
             conditions.is_some_and(|now| now.has(Condition::LowDisk) || now.has(Condition::RefusesEntries));
-        node.halted = shared.halted_on(node.node).into_iter().filter_map(|group| group.shard()).collect();
+        let stopped = shared.halted_on(node.node).into_iter().chain(shared.outdated_on(node.node));
+        node.halted = stopped.filter_map(|group| group.shard()).collect();
     }
     for shard in &mut view.shards {
-        shard.is_settled = shared.leader_claims.is_settled(shard.record.shard, &shard.record.replicas);
+        let (id, claims) = (shard.record.shard, &shared.leader_claims);
+        let generation = shared.catalogue.read().shard_generation(id);
+        shard.is_settled = claims.leader_since(GroupId::from(id), generation).is_some()
+            && claims.is_settled(id, &shard.record.replicas);
     }
     view
 }
@@ -76,6 +80,8 @@ pub(super) struct Survey {
     disks: Disks,
     /// The actual voters of the shards that are not settled.
     voters: BTreeMap<ShardId, BTreeSet<NodeId>>,
+    /// The generation that each shard had when its voters were last checked.
+    generations: BTreeMap<ShardId, Generation>,
     voters_asked: Option<Instant>,
     advanced: Instant,
 }
@@ -90,6 +96,7 @@ impl Survey {
             scan: RequestScan::default(),
             disks: Disks::default(),
             voters: BTreeMap::new(),
+            generations: BTreeMap::new(),
             voters_asked: None,
             advanced: Instant::now(),
         }
@@ -143,6 +150,13 @@ impl Survey {
         let moving: Vec<ShardId> =
             view.shards.iter().filter(|shard| !shard.is_settled).map(|shard| shard.record.shard).collect();
         self.voters.retain(|shard, _| moving.contains(shard));
+        for shard in view.shards.iter().map(|shard| shard.record.shard) {
+            let generation = shared.catalogue.read().shard_generation(shard);
+            // Otherwise a cancelled move would give the shard back to the voters from before its recovery.
+            if self.generations.insert(shard, generation) != Some(generation) {
+                self.voters.remove(&shard);
+            }
+        }
         if !moving.is_empty() && self.voters_asked.is_none_or(|asked| asked.elapsed() >= VOTERS_INTERVAL) {
             self.voters_asked = Some(Instant::now());
             let requests = moving.iter().map(|shard| change::query_voters(shared, GroupId::from(*shard)));

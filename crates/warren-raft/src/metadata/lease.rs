@@ -37,6 +37,11 @@ impl HeldLease {
         self.end.is_some_and(|end| now < end)
     }
 
+    /// Whether a read that started at `time` or later has succeeded.
+    pub(crate) fn was_renewed_since(&self, time: Instant) -> bool {
+        self.end.is_some_and(|end| end >= time + CATALOGUE_LEASE)
+    }
+
     /// Whether a renewal is useful. A node that has stalled cannot use one, but new bindings would wait for it.
     pub(crate) fn should_renew(&self, applied: LogIndex) -> bool {
         applied >= self.granted_at

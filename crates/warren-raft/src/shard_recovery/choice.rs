@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use warren_proto::catalogue::{ShardRecord, ShardRecovery};
-use warren_types::{Generation, NodeId, Term, UnixMillis};
+use warren_types::{Generation, LogIndex, NodeId, Term, UnixMillis};
 
-use crate::types::LogId;
+use crate::types::{LogId, store_index};
 
 /// The state of a node's copy of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub(crate) struct CopyReport {
     pub(crate) term: u64,
     /// The last entry, or `None` if the node has no copy.
     pub(crate) last: Option<LogId>,
-    /// The time of the last record that the log still has.
+    /// The time of the last committed record that the log still has.
     pub(crate) last_write: Option<UnixMillis>,
     /// The voters: one set, two during joint consensus, or none if the replica is not running.
     pub(crate) voters: Vec<BTreeSet<u64>>,
@@ -23,7 +23,7 @@ pub(crate) struct CopyReport {
     pub(crate) is_leading: bool,
     /// Whether the replica takes part in elections.
     pub(crate) can_vote: bool,
-    /// Whether the node's store is neither corrupt, reverted nor diverged.
+    /// Whether the node's store is neither corrupt nor reverted, and the copy has not diverged.
     pub(crate) is_sound: bool,
     /// Whether the replica has stopped at a record that it cannot apply.
     pub(crate) is_halted: bool,
@@ -36,10 +36,12 @@ pub struct RecoveryPlan {
     pub recovery: ShardRecovery,
     /// The time of the copy's last change, if it is known.
     pub last_write: Option<UnixMillis>,
-    /// Whether the node's store is neither corrupt, reverted nor diverged.
+    /// Whether the node's store is neither corrupt nor reverted, and the copy has not diverged.
     pub is_sound: bool,
     /// The shard's replicas that are unreachable.
     pub missing: Vec<NodeId>,
+    /// All usable copies, with the term and the index of their last entries.
+    pub copies: Vec<(NodeId, Term, LogIndex)>,
 }
 
 /// The reason why a shard cannot be recovered.
@@ -73,9 +75,10 @@ pub(crate) fn choose(
         let all = reports.iter().filter(|(_, copy)| copy.last.is_some() && !copy.is_halted);
         all.filter(|(_, copy)| is_pending || generation(copy) >= recorded)
     };
+    // A reverted log is still valid, and corruption may be in another shard, but a shorter log is a certain loss.
     // On a tie, a replica comes before a copy that has moved away.
     let best = copies().max_by_key(|(node, copy)| {
-        (copy.is_sound, copy.last, record.replicas.contains(node), Reverse(**node))
+        (copy.last, copy.is_sound, record.replicas.contains(node), Reverse(**node))
     });
     let (node, copy) = best.ok_or(RecoveryRefusal::NoCopy)?;
 
@@ -103,6 +106,11 @@ pub(crate) fn choose(
         last_write: copy.last_write,
         is_sound: copy.is_sound,
         missing: missing.into_iter().map(NodeId).collect(),
+        copies: copies()
+            .filter_map(|(node, copy)| {
+                copy.last.map(|last| (*node, Term(*last.leader_id), store_index(last.index)))
+            })
+            .collect(),
     })
 }
 
@@ -143,12 +151,13 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_sound_copy_is_chosen_wherever_it_is() {
+    fn the_newest_copy_is_chosen_wherever_it_is() {
         assert_eq!(of_five(&[(1, copy(1, 90)), (2, copy(2, 50))]), Ok((2, 1)), "the term comes first");
         assert_eq!(of_five(&[(1, copy(2, 50)), (9, copy(2, 51))]), Ok((9, 1)), "a learner");
         assert_eq!(of_five(&[(0, copy(2, 50)), (5, copy(2, 50))]), Ok((5, 1)), "a replica wins a tie");
         let unsound = CopyReport { is_sound: false, ..copy(3, 99) };
-        assert_eq!(of_five(&[(1, unsound.clone()), (2, copy(2, 50))]), Ok((2, 1)));
+        assert_eq!(of_five(&[(1, unsound.clone()), (2, copy(2, 50))]), Ok((1, 1)));
+        assert_eq!(of_five(&[(1, unsound.clone()), (2, copy(3, 99))]), Ok((2, 1)), "a sound copy wins a tie");
         assert_eq!(of_five(&[(1, unsound), (9, empty())]), Ok((1, 1)));
         let halted = CopyReport { is_halted: true, can_vote: false, ..copy(3, 99) };
         assert_eq!(of_five(&[(1, halted), (9, empty())]), Err(RecoveryRefusal::NoCopy));

@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 use warren_proto::shard::Record;
 use warren_store::{GroupLog, LogEntry};
-use warren_types::{GroupId, LogIndex, NodeId, ShardId, UnixMillis};
+use warren_types::{Condition, GroupId, LogIndex, NodeId, ShardId, UnixMillis};
 
 use super::choice::{self, CopyReport, RecoveryPlan, RecoveryRefusal};
 use super::stopped::StoredLog;
@@ -18,6 +18,7 @@ use crate::context::Shared;
 use crate::kind;
 use crate::replication::wire::{self, Malformed, Reader};
 use crate::soundness::state::Fence;
+use crate::types::store_index;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a plan waits for the lease of a leader that has just lost its majority, and for a failure to be detected.
@@ -78,6 +79,7 @@ async fn report(shared: &Shared, shard: ShardId) -> Result<CopyReport, String> {
         group.raft.server_metrics().borrow_watched().membership_config.membership().get_joint_config().clone()
     });
     let is_halted = shared.soundness.is_halted(id);
+    let conditions = shared.conditions.borrow().of_running_replicas();
     Ok(CopyReport {
         last: stored.last().await?,
         term: stored.term()?.0,
@@ -85,13 +87,15 @@ async fn report(shared: &Shared, shard: ShardId) -> Result<CopyReport, String> {
         voters: voters.unwrap_or_default(),
         is_leading: group.is_some_and(|group| group.is_leader() && !group.has_lost_quorum()),
         can_vote: !is_halted && shared.soundness.fence(id) != Fence::Closed,
-        is_sound: shared.conditions.borrow().of_running_replicas().is_sound(),
+        is_sound: conditions.set(Condition::Diverged, shared.soundness.has_diverged(id)).is_sound(),
         is_halted,
     })
 }
 
 fn last_write(log: &GroupLog) -> Option<UnixMillis> {
     let (first, last) = log.first_last()?;
+    // A deposed leader's uncommitted record can be later than confirmed ones that this copy lacks.
+    let last = last.min(store_index(wire::decode_log_id(log.committed()?).ok()??.index));
     let entries =
         (first.0..=last.0).rev().take(SEARCHED_MAX).map_while(|index| log.get(LogIndex(index)).ok()?);
     let records = entries.filter(|entry| entry.kind == LogEntry::RECORD);

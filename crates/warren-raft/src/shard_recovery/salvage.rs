@@ -8,12 +8,13 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use warren_catalogue::Catalogue;
-use warren_proto::catalogue::NodeRecord;
+use warren_proto::catalogue::{NodeRecord, ShardRecovery};
 use warren_proto::standby::Role;
 use warren_rpc::ClusterId;
 use warren_store::{Replica, Store, StoreOptions, simulation};
-use warren_types::{Generation, NodeId, ShardId};
+use warren_types::{Generation, GroupId, NodeId};
 
+use super::fence::is_current;
 use super::stopped::{StoredLog, text};
 use crate::backup::restore::{RestoreError, RestoreSession};
 use crate::blocking::blocking;
@@ -26,12 +27,23 @@ const STORE: &str = "store";
 const FREE_BYTES_MIN: u64 = 256 << 20;
 
 /// Copies a stopped replica, and deletes it from the store.
-pub(super) async fn set_aside(shared: &Shared, stored: &StoredLog, shard: ShardId) -> Result<(), String> {
+pub(super) async fn set_aside(
+    shared: &Shared,
+    stored: &StoredLog,
+    recovery: ShardRecovery,
+) -> Result<(), String> {
+    let shard = recovery.shard;
     let name = format!("shard-{shard}-generation-{}", Generation::of(stored.term()?).0);
     let directory = shared.options.salvage_directory.join(name);
     // A second store would start a thread, which the simulator cannot schedule.
     if !simulation::is_on() && !directory.try_exists().map_err(text)? {
-        let (replica, _) = stored.apply_all(shared).await?;
+        let (replica, is_halted) = stored.apply_all(shared).await?;
+        if is_halted {
+            // A copy would lack the rest of the log, which a later release may be able to apply.
+            shared.soundness.state.send_if_modified(|state| state.halted.insert(GroupId::from(shard)));
+            tracing::error!(%shard, "keeping a replica from before the shard's recovery: it has a record that it cannot apply");
+            return Ok(());
+        }
         let (catalogue, store, target) =
             (shared.catalogue.read().freeze(), shared.store.clone(), directory.clone());
         let copy = move || {
@@ -41,6 +53,10 @@ pub(super) async fn set_aside(shared: &Shared, stored: &StoredLog, shard: ShardI
             outcome.inspect_err(|_| drop(fs::remove_dir_all(target.with_extension("partial"))))
         };
         blocking(copy).await.map_err(text)?.map_err(text)?;
+    }
+    // Another recovery may have chosen this replica meanwhile.
+    if !is_current(shared, recovery).await? {
+        return Ok(());
     }
     replica_removal::erase(shared, shard).await?;
     tracing::warn!(%shard, directory = %directory.display(), "set aside a replica from before the shard's recovery");

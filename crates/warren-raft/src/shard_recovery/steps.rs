@@ -12,7 +12,7 @@ use warren_proto::catalogue::{Command, ShardRecovery};
 use warren_types::{Generation, GroupId, ShardId, Term};
 
 use super::stopped::{StoredLog, text};
-use super::{restart, salvage};
+use super::{fence, restart, salvage};
 use crate::context::Shared;
 use crate::membership::replica_removal;
 use crate::metadata::client;
@@ -59,6 +59,14 @@ impl RecoverySteps {
         if is_outdated {
             stop(shared, shard).await;
         }
+        let group = GroupId::from(shard);
+        shared.soundness.state.send_if_modified(|state| {
+            if is_outdated && !is_chosen {
+                state.outdated.insert(group)
+            } else {
+                state.outdated.remove(&group)
+            }
+        });
         let owned = Arc::clone(shared);
         let step = if is_chosen && !recovery.is_finished {
             tokio::spawn(async move {
@@ -67,10 +75,10 @@ impl RecoverySteps {
                     tokio::time::sleep(RESTART_RETRY_DELAY).await;
                 }
             })
-        } else if is_outdated && recovery.is_finished {
+        } else if is_outdated && recovery.is_finished && !shared.soundness.is_halted(group) {
             tokio::spawn(async move {
                 if let Some(Err(reason)) =
-                    owned.stop.run_until_cancelled(set_aside(&owned, &stored, shard)).await
+                    owned.stop.run_until_cancelled(set_aside(&owned, &stored, recovery)).await
                 {
                     tracing::error!(%shard, reason, "failed to set aside a replica from before the shard's recovery; retrying");
                     owned.stop.run_until_cancelled(tokio::time::sleep(SALVAGE_RETRY_DELAY)).await;
@@ -94,11 +102,10 @@ async fn stop(shared: &Shared, shard: ShardId) {
 /// Restarts a shard from this node's copy, and records that.
 async fn restart_shard(shared: &Shared, stored: &StoredLog, recovery: ShardRecovery) -> Result<(), String> {
     // A node that replays the catalogue's log also passes recoveries that have finished since.
-    client::linearize(shared, METADATA_TIMEOUT).await.map_err(text)?;
-    let shard = recovery.shard;
-    if shared.catalogue.read().shard_recovery(shard) != Some(recovery) {
+    if !fence::is_current(shared, recovery).await? {
         return Ok(());
     }
+    let shard = recovery.shard;
     let last = stored.last().await?.ok_or("this node no longer has a copy")?;
     if Generation::of(Term(*last.leader_id)) < recovery.generation {
         stop(shared, shard).await;
@@ -111,11 +118,11 @@ async fn restart_shard(shared: &Shared, stored: &StoredLog, recovery: ShardRecov
     Ok(())
 }
 
-async fn set_aside(shared: &Shared, stored: &StoredLog, shard: ShardId) -> Result<(), String> {
+async fn set_aside(shared: &Shared, stored: &StoredLog, recovery: ShardRecovery) -> Result<(), String> {
     tokio::time::sleep(replica_removal::DELETION_DELAY).await;
     // The replica never runs again, and a crash must not leave its conditions to its successor.
-    clear_conditions(shared, shard).await;
-    salvage::set_aside(shared, stored, shard).await
+    clear_conditions(shared, recovery.shard).await;
+    salvage::set_aside(shared, stored, recovery).await
 }
 
 /// Forgets that the replica has diverged or halted, which only concerned the earlier generation.

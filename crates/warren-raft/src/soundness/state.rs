@@ -33,6 +33,8 @@ pub(crate) struct State {
     pub(crate) fences: BTreeMap<GroupId, Fence>,
     /// The shards that have stopped at a record that they cannot apply. The next start tries again.
     pub(crate) halted: BTreeSet<GroupId>,
+    /// The shards whose replicas are from before a recovery, and are not set aside yet. No new one can start until then.
+    pub(crate) outdated: BTreeSet<GroupId>,
 }
 
 impl State {
@@ -99,6 +101,10 @@ impl Soundness {
 
     pub(crate) fn halted(&self) -> BTreeSet<GroupId> {
         self.state.borrow().halted.clone()
+    }
+
+    pub(crate) fn outdated(&self) -> BTreeSet<GroupId> {
+        self.state.borrow().outdated.clone()
     }
 
     pub(crate) fn is_halted(&self, group: GroupId) -> bool {

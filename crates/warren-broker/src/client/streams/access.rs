@@ -1,9 +1,12 @@
 //! Ends the publishers and subscriptions whose stream was deleted, or whose user has lost access to it.
+//!
+//! A shard's recovery ends subscriptions too, because they would skip the new messages that get the offsets of lost ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use warren_catalogue::Catalogue;
 use warren_types::stream::StreamEvent;
-use warren_types::{AmqpError, QueueId, QueueSpec};
+use warren_types::{AmqpError, Generation, QueueHost, QueueId, QueueSpec};
 
 use super::{CHECK_INTERVAL, StreamClient};
 use crate::client::Need;
@@ -15,6 +18,14 @@ use crate::client::links::catalogue_change;
 pub(super) enum Use {
     Publishing(QueueId),
     Reading(QueueId),
+}
+
+/// Returns the generation of a stream's shard.
+pub(super) fn generation(catalogue: &Catalogue, spec: &QueueSpec) -> Generation {
+    match spec.host {
+        QueueHost::Shard(shard) => catalogue.shard_generation(shard),
+        QueueHost::Node(..) => Generation::default(),
+    }
 }
 
 impl StreamClient {
@@ -58,7 +69,9 @@ impl StreamClient {
                 find_stream(&catalogue, &caller.vhost, &spec.name).is_ok_and(|current| current.id == spec.id)
             };
             let deleted = self.uses().filter(|(.., spec)| !exists(spec)).map(|(used, ..)| used);
-            (deleted.collect(), catalogue.revision())
+            let recovered = self.subscriptions.outdated(|spec| generation(&catalogue, spec));
+            let ended: BTreeSet<Use> = deleted.chain(recovered.map(|spec| Use::Reading(spec.id))).collect();
+            (ended, catalogue.revision())
         };
         self.end(&deleted, events);
         let (has_streams, cluster) = (self.uses().next().is_some(), &self.client.caller.broker.cluster);

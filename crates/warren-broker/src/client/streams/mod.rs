@@ -331,7 +331,9 @@ impl StreamClient {
                 let source = self.client.event_source.as_ref();
                 let events =
                     source.map(|source| source.connection.add_consumer(0, &subscription.as_consumer()));
-                self.subscriptions.add(*subscription, events);
+                let generation =
+                    access::generation(&self.client.caller.broker.catalogue().read(), &subscription.spec);
+                self.subscriptions.add(*subscription, generation, events);
             }
         }
         Ok(StreamReply::Done)

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 use warren_proto::stream::{Consumer, Property};
-use warren_types::QueueSpec;
 use warren_types::stream::{ChunkFilter, DeliveredChunk, Payload, StreamEvent, StreamOffset};
+use warren_types::{Generation, QueueSpec};
 
 use super::outcome::NewSubscription;
 use crate::events::connection::ConsumerEvents;
@@ -65,6 +65,8 @@ enum Change {
 
 struct Subscription {
     spec: Arc<QueueSpec>,
+    /// The generation of the stream's shard, which its offsets belong to.
+    generation: Generation,
     filter: Option<ChunkFilter>,
     /// Where the client asked to start, and the offset at which a reader without another one starts.
     start: StreamOffset,
@@ -133,11 +135,24 @@ impl Subscriptions {
         self.by_id.iter().map(|(id, subscription)| (*id, &subscription.spec))
     }
 
+    /// Returns the streams that have subscriptions from before their `current` generation.
+    pub(super) fn outdated(
+        &self,
+        current: impl Fn(&QueueSpec) -> Generation,
+    ) -> impl Iterator<Item = &QueueSpec> {
+        self.by_id.values().filter(move |one| one.generation < current(&one.spec)).map(|one| &*one.spec)
+    }
+
     pub(super) fn queued_bytes(&self) -> usize {
         if self.has_deliverable() { self.queued_bytes } else { 0 }
     }
 
-    pub(super) fn add(&mut self, subscription: NewSubscription, events: Option<ConsumerEvents>) {
+    pub(super) fn add(
+        &mut self,
+        subscription: NewSubscription,
+        generation: Generation,
+        events: Option<ConsumerEvents>,
+    ) {
         let NewSubscription { parameters, spec, offset, member } = subscription;
         let (id, credit) = (parameters.id, parameters.credit.into());
         let consumer = Consumer {
@@ -171,6 +186,7 @@ impl Subscriptions {
             id,
             Subscription {
                 spec,
+                generation,
                 filter,
                 start: parameters.offset,
                 first_offset: offset,

@@ -39,9 +39,17 @@ impl ApiRequest<'_> {
             "shard {shard} restarts from {}; messages that were confirmed after that copy's last write may be lost",
             self.describe_copy(&chosen)
         ));
+        plan.lose("messages that were dead-lettered or moved into the shard after that time may be lost too");
         if !chosen.is_sound {
             plan.lose("that node's data is corrupt, reverted or diverged, so older messages may be lost too");
         }
+        if chosen.copies.len() > 1 {
+            let copies = chosen.copies.iter().map(|(node, term, index)| {
+                format!("{} (term {}, index {})", names.get(*node), term.0, index.0)
+            });
+            plan.warn(format!("the reachable copies end at: {}", Vec::from_iter(copies).join(", ")));
+        }
+        plan.warn("a standby cluster replaces its copy of the shard, even if that copy is newer");
         if queues.iter().any(|queue| is_stream(&queue.arguments)) {
             plan.lose("streams assign the offsets of their lost messages again");
         }
