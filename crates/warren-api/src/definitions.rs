@@ -171,5 +171,5 @@ pub enum ImportResult {
     /// The response with `dry_run`.
     DryRun(DryRunResult),
     /// The response with `report`.
-    Report(Preview),
+    Report(Box<Preview>),
 }

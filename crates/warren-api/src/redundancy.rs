@@ -96,8 +96,8 @@ mod tests {
 
     #[test]
     fn the_group_with_the_fewest_spare_voters_decides() {
-        let cases: [(&[(u64, u64)], Option<u64>); 10] = [
-            (&[(1, 1)], Some(0)),
+        let cases = [
+            (&[(1, 1)][..], Some(0)),
             (&[(2, 2)], Some(0)),
             (&[(3, 3)], Some(1)),
             (&[(4, 4)], Some(1)),

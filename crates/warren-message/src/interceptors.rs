@@ -5,12 +5,10 @@
 
 use warren_types::{AMQPValue, HeaderInterceptor, Message, MessageFormat, UnixMillis};
 
-use crate::amqp10::{Value, annotation, replace_annotations};
+use crate::amqp10::{RECEIVED_TIME, Value, annotation, replace_annotations};
 use crate::mqtt_expiry::PUBLISHED_AT;
 use crate::{Properties, Property, PropertyValue, with_header, with_property};
 
-/// The annotation with the time of arrival.
-pub(crate) const RECEIVED_TIME: &str = "x-opt-rabbitmq-received-time";
 const ROUTED_BY: &str = "x-routed-by";
 
 /// The interceptors of one connection.

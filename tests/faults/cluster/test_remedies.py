@@ -9,6 +9,7 @@ import time
 
 import pytest
 from kit import amqp, problems, standby
+from kit.http import http
 from kit.link import Link
 from kit.network import Network
 from kit.wait import eventually
@@ -185,10 +186,17 @@ def test_a_diverged_node_is_rebuilt_and_its_messages_are_recovered(small, binary
         reverted.start()
         small.wait_ready()
         confirmed(outdated, [b"later"])
+        # A reverted node that leads when it is found out can be left with a log that the only sound voter lacks.
+        assert http(outdated, "POST", "/warren/nodes/n3/maintenance", {})[0] == 204
+        eventually(
+            lambda: {group["leader"] for group in outdated.http("/api/warren/shards")} == {outdated.name},
+            "the sound node leads",
+        )
         diverged.start()
         assert "start it with an empty one" in problems.reported(outdated, "diverged", "n1")["cure"]
         # The third node's replicas need the votes or reports of both others to recover.
         problems.cleared(reverted, "reverted_disk")
+        assert http(outdated, "POST", "/warren/nodes/n3/undrain", {})[0] == 204
         old = rebuild(diverged)
         problems.cleared(outdated, "diverged", "under_replicated", "not_ready", "node_leaving")
 

@@ -4,7 +4,7 @@ use warren_types::dates::format_time;
 
 use super::findings::Findings;
 use super::kinds;
-use crate::timeline::format_duration;
+use super::standby::format_millis;
 
 /// What a shard lacks for another replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl CopyProblem {
             }
             Self::Delay { node, replicas, remaining_ms } => {
                 let (time, remaining) =
-                    (format_time(now_ms.saturating_add(*remaining_ms)), format_duration(*remaining_ms));
+                    (format_time(now_ms.saturating_add(*remaining_ms)), format_millis(*remaining_ms));
                 let subject = format!("{replicas} of {node} wait until {time} (in {remaining})");
                 findings.add_on_node(kinds::REPAIR_WAITING, node, subject);
             }

@@ -20,15 +20,14 @@ fn refused(text: String) -> AdminError {
     AdminError::Refused(AmqpError::new(ReplyCode::PreconditionFailed, text))
 }
 
+type PlanWithQueues = (RecoveryPlan, Vec<Arc<QueueSpec>>);
+
 impl Operator {
     /// Returns the copy from which a shard would restart, and the shard's queues. Changes nothing.
     ///
     /// # Errors
     /// Returns [`AdminError::NotFound`] for an unknown shard, and otherwise the reason why it cannot be recovered.
-    pub fn plan_shard_recovery(
-        &self,
-        shard: ShardId,
-    ) -> BoxFuture<'_, Result<(RecoveryPlan, Vec<Arc<QueueSpec>>), AdminError>> {
+    pub fn plan_shard_recovery(&self, shard: ShardId) -> BoxFuture<'_, Result<PlanWithQueues, AdminError>> {
         Box::pin(async move {
             if self.broker.raft().linearize(MAJORITY_TIMEOUT).await.is_err() {
                 return Err(AdminError::Unavailable(format!(

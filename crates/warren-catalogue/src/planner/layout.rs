@@ -29,7 +29,7 @@ pub(super) enum Room {
     /// If every disk is above the limit, as when nodes share one, it may also be as full as the emptiest of the
     /// shard's present nodes.
     RequiredIfAny,
-    /// An operator has asked for the move, so the replica only has to fit.
+    /// An operator has asked for the move, so the replica only has to fit. The move may wait for the end of an alarm.
     Preferred,
 }
 
@@ -217,7 +217,7 @@ impl<'a> Layout<'a> {
     }
 
     pub(super) fn has_room(&self, shard: &ShardRecord, node: NodeId, room: Room) -> bool {
-        if self.has_disk_alarm(node) {
+        if self.has_disk_alarm(node) && room != Room::Preferred {
             return false;
         }
         let after = self.peak_use(node, self.bytes(shard.shard));
@@ -255,7 +255,7 @@ impl<'a> Layout<'a> {
         let spare = self.spare_nodes(&shard.record, duty).filter(|node| !rest.contains(node));
         spare.filter(|node| self.has_room(&shard.record, *node, room)).min_by_key(|node| {
             (
-                !self.has_room(&shard.record, *node, Room::Required),
+                (self.has_disk_alarm(*node), !self.has_room(&shard.record, *node, Room::Required)),
                 self.zone_conflicts(&[rest, &[*node]].concat()),
                 (!shard.added.contains(node), shard.removed.contains(node)),
                 self.presence(*node),

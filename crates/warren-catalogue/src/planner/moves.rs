@@ -11,7 +11,7 @@ use warren_proto::catalogue::{Duty, ShardRecord};
 use warren_types::{NodeId, ShardId};
 
 use super::layout::{Layout, Room};
-use super::view::{ClusterView, Presence, ShardView};
+use super::view::{ClusterView, Disk, Presence, ShardView};
 
 /// Maximum number of preferred leaders to rebalance at once.
 const LEADER_CHANGES_MAX: usize = 8;
@@ -97,6 +97,8 @@ pub fn next_moves(view: &ClusterView, concurrency: usize) -> Vec<Move> {
 pub fn blocked_by_removal(view: &ClusterView, node: NodeId) -> usize {
     let mut after = view.clone();
     after.nodes.iter_mut().filter(|view| view.node == node).for_each(|view| view.duty = Duty::Leaving);
+    // A lack of space only makes the removal wait.
+    after.nodes.iter_mut().for_each(|view| view.disk = Disk::Unlimited);
     let plan = Plan::new(&after);
     let held = after.shards.iter().filter(|shard| shard.record.replicas.contains(&node));
     held.filter(|shard| plan.evict(shard, node).is_none()).count()
@@ -215,8 +217,14 @@ impl<'a> Plan<'a> {
                 && layout.is_sound(record.shard, *node)
                 && !record.replicas.contains(node)
         });
+        // An operator's move waits for the end of its target's alarm, unless another node can take the replica.
+        let is_requested =
+            voters.iter().any(|node| !layout.is_active(*node) && !record.replicas.contains(node));
+        let other = || layout.target(shard, &voters, Duty::Full, Room::Preferred);
+        let may_wait = is_requested && other().is_none_or(|node| layout.has_disk_alarm(node));
         let unfit = record.replicas.iter().copied().find(|node| {
-            let refuses = !layout.is_sound(record.shard, *node) || layout.has_disk_alarm(*node);
+            let refuses =
+                !layout.is_sound(record.shard, *node) || (layout.has_disk_alarm(*node) && !may_wait);
             refuses && layout.is_alive(*node) && !voters.contains(node)
         });
         let reason = failed.or(unfit).map(Reason::Failed).or(returned.map(Reason::Returned))?;

@@ -17,11 +17,12 @@ use super::uri::queue_address;
 use super::value::Value;
 use crate::Properties;
 use crate::format::{CORRELATION_ID, MESSAGE_ID};
-use crate::interceptors::RECEIVED_TIME;
 use crate::life::X_DEATH;
 use crate::mqtt_expiry::PUBLISHED_AT;
 use crate::scheduling_headers::GROUP_SEQUENCE;
 
+/// The annotation with the time of arrival.
+pub(crate) const RECEIVED_TIME: &str = "x-opt-rabbitmq-received-time";
 /// The content type with which MQTT clients mark a payload of AMQP 1.0 sections.
 pub const ENCODED_CONTENT_TYPE: &str = "message/vnd.rabbitmq.amqp";
 

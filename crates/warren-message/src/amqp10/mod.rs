@@ -28,6 +28,7 @@ pub(crate) use self::annotate::replace_annotations;
 pub use self::annotate::{annotate, merge_annotations};
 pub(crate) use self::deaths::{DEATHS_ANNOTATION, with_published_deaths};
 pub use self::decode::{DEPTH_MAX, DecodeError, EMPTY_VALUES_MAX, VALUES_MAX, decode};
+pub(crate) use self::deliver::RECEIVED_TIME;
 pub use self::deliver::{ENCODED_CONTENT_TYPE, PriorDeliveries, encode_delivery};
 pub(crate) use self::fields::UUID_PREFIX;
 pub use self::fields::{from_field, from_table, to_field};

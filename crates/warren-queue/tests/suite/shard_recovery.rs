@@ -1,5 +1,7 @@
 //! Sessions across the recovery of a shard.
 
+#![allow(clippy::panic, reason = "test code")]
+
 use crate::kit::*;
 use warren_proto::session::{Attach, Delivery, HomeFrame, LeaderFrame, SessionRequest, SessionResponse};
 use warren_queue::{HomeConfig, HomeOutput, HomeSession};

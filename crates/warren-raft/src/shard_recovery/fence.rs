@@ -89,7 +89,7 @@ impl Isolation {
             let shared = Arc::clone(shared);
             self.read = Some(tokio::spawn(async move {
                 // The next poll repeats a failed read.
-                drop(shared.stop.run_until_cancelled(client::linearize(&shared, READ_TIMEOUT)).await);
+                shared.stop.run_until_cancelled(client::linearize(&shared, READ_TIMEOUT)).await;
             }));
         }
         self.ended_at.is_none()

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use warren_proto::catalogue::ShardRecovery;
 use warren_proto::shard::{Op, OpeningState, Record, is_ready_lane};
 use warren_store::{LogEntry, WriteCallback};
-use warren_types::{GroupId, LogIndex, NodeId, Position, QueueId};
+use warren_types::{GroupId, LogIndex, NodeId, Position, QueueHost, QueueId};
 
 use super::stopped::{StoredLog, text};
 use crate::context::Shared;
@@ -39,7 +39,15 @@ pub(super) async fn write(
         &Membership::new(vec![BTreeSet::from([me])], members).map_err(text)?,
         &mut membership,
     );
-    let ops = skip_positions(&replica.opening_state());
+    let queues: Vec<QueueId> = {
+        let catalogue = shared.catalogue.read();
+        let hosted = catalogue.queues_of_host(QueueHost::Shard(recovery.shard));
+        hosted
+            .filter(|queue| catalogue.queue_settings(queue).stream.is_none())
+            .map(|queue| queue.id)
+            .collect()
+    };
+    let ops = skip_positions(&replica.opening_state(), &queues);
     let record = |ops: &[Op]| (Kind::Record, Record { ops: ops.to_vec(), ..Record::default() }.encode());
     let payloads =
         [(Kind::Membership, Bytes::from(membership))].into_iter().chain(ops.chunks(RECORD_OPS).map(record));
@@ -64,13 +72,27 @@ async fn written(write: impl FnOnce(WriteCallback)) -> Result<(), String> {
 
 /// Returns the operations that flag all messages as possibly delivered, and that keep new messages from taking the
 /// positions of lost ones. Other shards refer to messages by position, for example in the receipts of a replay.
-fn skip_positions(state: &OpeningState) -> Vec<Op> {
+/// The default lanes of `queues` skip too, even if only the lost entries have used them.
+fn skip_positions(state: &OpeningState, queues: &[QueueId]) -> Vec<Op> {
     let streams: BTreeSet<QueueId> = state.streams.iter().map(|stream| stream.queue).collect();
-    let lanes =
-        state.queues.iter().filter(|lane| is_ready_lane(lane.queue) && !streams.contains(&lane.queue));
-    let ops = lanes.flat_map(|lane| {
-        let up_to = Position(lane.next_position.max(lane.mark).0.saturating_add(SKIPPED_POSITIONS));
-        [Op::Reserve { queue: lane.queue, up_to }, Op::Skip { queue: lane.queue, up_to }]
+    let mut lanes: BTreeMap<QueueId, Position> = queues.iter().map(|queue| (*queue, Position(0))).collect();
+    lanes.extend(state.queues.iter().map(|lane| (lane.queue, lane.next_position.max(lane.mark))));
+    lanes.retain(|lane, _| is_ready_lane(*lane) && !streams.contains(lane));
+    let ops = lanes.into_iter().flat_map(|(queue, last)| {
+        let up_to = Position(last.0.saturating_add(SKIPPED_POSITIONS));
+        [Op::Reserve { queue, up_to }, Op::Skip { queue, up_to }]
     });
     ops.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_that_only_the_lost_entries_have_used_skips_their_positions() {
+        let (queue, up_to) = (QueueId(7), Position(SKIPPED_POSITIONS));
+        let ops = skip_positions(&OpeningState::default(), &[queue]);
+        assert_eq!(ops, [Op::Reserve { queue, up_to }, Op::Skip { queue, up_to }]);
+    }
 }

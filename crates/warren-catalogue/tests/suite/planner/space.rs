@@ -104,3 +104,15 @@ fn balance_never_fills_a_disk_up_to_a_fuller_one() {
     }
     assert_eq!(model.converge(), []);
 }
+
+#[test]
+fn a_removal_waits_for_the_alarm_of_its_only_target_until_there_is_another() {
+    let mut model = Model::new(4, 1, &[1, 2, 3]);
+    (model.node(4).reserved, model.is_copying) = (2 * DISK_BYTES, false);
+    assert_eq!(blocked_by_removal(&model.view(0), NodeId(3)), 0);
+    model.node(3).duty = Duty::Leaving;
+    assert_eq!((model.converge().len(), model.load(4)), (1, 1));
+    model.add(None);
+    model.converge();
+    assert_eq!(model.loads(), [1, 1, 0, 0, 1]);
+}
