@@ -186,7 +186,7 @@ def test_a_diverged_node_is_rebuilt_and_its_messages_are_recovered(small, binary
         reverted.start()
         small.wait_ready()
         confirmed(outdated, [b"later"])
-        # A reverted node that leads when it is found out can be left with a log that the only sound voter lacks.
+        # If the reverted node led when it is found out, it could have entries that the sound one lacks.
         assert http(outdated, "POST", "/warren/nodes/n3/maintenance", {})[0] == 204
         eventually(
             lambda: {group["leader"] for group in outdated.http("/api/warren/shards")} == {outdated.name},

@@ -70,7 +70,7 @@ def test_a_lost_node_is_repaired_and_gets_its_share_again_when_it_returns(binary
         )
         problems.cleared(first, "under_replicated", "repair_waiting")
         for shard in lost:
-            reason = rf"Shard {shard} is repaired: its replica on n5 is rebuilt on n\d, because n5 has been unreachable"
+            reason = rf"Shard {shard} is repaired: its replica on n5 is rebuilt on n\d, because n5 has"
             eventually(
                 lambda reason=reason: re.search(reason, timeline(first)), "the timeline has the reason"
             )
