@@ -42,7 +42,7 @@ auth_ldap.queries.tags = [{TAG_QUERIES}]
 """
 # The routes on which even an internal administrator needs read permission.
 MESSAGE_ROUTES = re.compile(
-    r"/(get|move|groups|scheduled|tracking|messages(/\{position\})?|history(/\w+)?|undelete)$"
+    r"/(get|move|groups|scheduled|tracking|messages(/\{position\})?|history(/\w+)?|undelete|export|import)$"
 )
 FOREIGN_QUEUE = "own-in-the-foreign-vhost"
 
@@ -123,6 +123,9 @@ def is_allowed(kind, tag, pattern, rights, vhost, name):
         "read everywhere": is_unrestricted,
         "full access": is_unrestricted,
     }
+    if pattern.endswith("/import"):
+        # An import publishes to the default exchange, whose name no user's pattern matches.
+        has["write"] = False
     return all(has[right] for right in rights)
 
 
