@@ -386,7 +386,7 @@ impl HostLeader {
     fn on_queue_deleted(&mut self, directory: &dyn QueueDirectory, id: QueueId, outputs: &mut Vec<Output>) {
         self.expiry_checks.cancel(id);
         self.metrics.inherited_mut().remove(id);
-        self.metrics.recent_waits.remove(id);
+        self.metrics.recent_waits_mut().remove(id);
         if let Some((idle, _)) = self.idle.remove(id) {
             self.worklist.remove(id);
             self.batcher.cancel_additions(id);
@@ -452,7 +452,7 @@ impl HostLeader {
         self.expire_reservations(now, directory);
         self.expire_queues(now, directory);
         self.sweep(now, directory, outputs);
-        self.metrics.recent_waits.expire(now);
+        self.metrics.recent_waits_mut().expire(now);
         self.check_histories(now, directory, outputs);
         self.maintain_receipts(now, directory, outputs);
     }

@@ -258,7 +258,7 @@ impl HostLeader {
                 let in_use = self.queues.values().map(|queue| queue.counts_at(now));
                 let mut list = self.metrics.inherited().add_to_list(in_use.chain(self.idle.list()).collect());
                 for counts in &mut list {
-                    counts.detail.waits = self.metrics.recent_waits.of(counts.queue, now);
+                    counts.detail.waits = self.metrics.recent_waits_mut().of(counts.queue, now);
                 }
                 Some(SessionResponse::List(self.histories.parking().add_to_list(list)))
             }
@@ -289,7 +289,7 @@ impl HostLeader {
         match counts.or_else(|| self.exists(id, directory).then(|| empty_counts(id))) {
             Some(counts) => {
                 let mut counts = self.histories.parking().add_to(self.metrics.inherited().add_to(counts));
-                counts.detail.waits = self.metrics.recent_waits.of(id, now);
+                counts.detail.waits = self.metrics.recent_waits_mut().of(id, now);
                 SessionResponse::Info(Box::new(counts))
             }
             None => SessionResponse::NoQueue,

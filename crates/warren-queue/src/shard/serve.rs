@@ -47,13 +47,9 @@ impl HostLeader {
         }
         queue.end_retry_delays(now);
         let early = self.early.allowance(now, self.batcher.may_pin_publishes(self.config.record_limits()));
-        let mut batch = DeliveryBatch {
-            early,
-            consumers: Vec::new(),
-            gets: Vec::new(),
-            wait_times: &mut self.metrics.wait_times,
-            queue_waits: &mut self.metrics.recent_waits.pending,
-        };
+        let (wait_times, queue_waits) = self.metrics.wait_recorders();
+        let mut batch =
+            DeliveryBatch { early, consumers: Vec::new(), gets: Vec::new(), wait_times, queue_waits };
         if queue.take_read_timeout(now) || (self.phase.is_taking_over() && queue.consumers.has_gets()) {
             // Only consumers may get the expired messages that are kept below, and only for a short time.
             queue.mark_examined();
@@ -141,7 +137,7 @@ impl HostLeader {
             }
             self.sessions.send(get.session, request::get_reply(get.request, delivery, remaining), outputs);
         }
-        self.metrics.recent_waits.assign(id, now);
+        self.metrics.recent_waits_mut().assign(id, now);
         queue.store_deaths();
         if queue.has_side_lanes() {
             self.drive_side_lanes(id, outputs);

@@ -6,7 +6,7 @@ use warren_types::{QueueSettings, UnixMillis};
 use super::HostLeader;
 use super::inherited::InheritedCounters;
 use crate::queue::Queue;
-use crate::recent_waits::RecentWaits;
+use crate::recent_waits::{Histogram, RecentWaits};
 use crate::{DeathCounts, DeathReason, WaitTimes};
 
 /// Totals over the queues of one type.
@@ -113,8 +113,8 @@ pub(super) struct Metrics {
     /// Counters of deleted and idle queues.
     retained: TotalsByType,
     inherited: InheritedCounters,
-    pub(super) wait_times: WaitTimes,
-    pub(super) recent_waits: RecentWaits,
+    wait_times: WaitTimes,
+    recent_waits: RecentWaits,
 }
 
 impl Metrics {
@@ -153,6 +153,15 @@ impl Metrics {
 
     pub(super) fn inherited_mut(&mut self) -> &mut InheritedCounters {
         &mut self.inherited
+    }
+
+    /// Returns where deliveries record their waits: for the host, and for the queue that is being served.
+    pub(super) fn wait_recorders(&mut self) -> (&mut WaitTimes, &mut Histogram) {
+        (&mut self.wait_times, &mut self.recent_waits.pending)
+    }
+
+    pub(super) fn recent_waits_mut(&mut self) -> &mut RecentWaits {
+        &mut self.recent_waits
     }
 }
 
