@@ -14,6 +14,8 @@ export const ARGUMENTS = [
   { argument: "x-overflow", key: "overflow", operator: true, help: "Behaviour at a length limit: drop-head (default) drops the oldest message, and reject-publish nacks the new one. On classic queues, reject-publish-dlx also dead-letters it" },
   { argument: "x-single-active-consumer", help: "If true, one consumer at a time receives messages, and another takes over when it leaves" },
   { argument: "x-max-age", key: "max-age", operator: false, help: "Retention period, such as 7D. The units are Y, M, D, h, m and s" },
+  { argument: "x-initial-cluster-size", key: "initial-cluster-size", operator: false, help: "The number of replicas, if that is more than the cluster's" },
+  { argument: "x-quorum-initial-group-size", help: "The number of replicas, if that is more than the cluster's" },
   { argument: "x-delivery-limit", key: "delivery-limit", operator: true, help: "Maximum number of redeliveries after failures; -1 disables the limit" },
   { argument: "x-consumer-timeout", key: "consumer-timeout", operator: false, help: "A delivery that stays unacknowledged for this many milliseconds is requeued; 0 disables the timeout" },
   { argument: "x-message-deduplication", key: "x-message-deduplication", operator: false, help: "If true, the queue drops duplicates" },
@@ -34,4 +36,5 @@ export const ARGUMENTS = [
   { argument: "x-delayed-retry-min", key: "delayed-retry-min", operator: true, help: "Delay before the first retry, in milliseconds" },
   { argument: "x-delayed-retry-max", key: "delayed-retry-max", operator: true, help: "Maximum retry delay, in milliseconds" },
   { argument: "", key: "alternate-exchange", operator: false, help: "Exchange that receives unroutable messages" },
+  { argument: "", key: "target-group-size", operator: true, help: "The number of replicas, if that is more than the cluster's" },
 ];
