@@ -268,7 +268,7 @@ fn a_password_is_read_from_a_file_and_never_printed() {
 #[test]
 fn the_printed_configuration_can_be_read_back() {
     let fixture = Fixture::default().flag("seeds", &["a:1,[::1]:2,c:3"]).flag("http_listen", &["none"]);
-    let first = fixture.flag("cluster_insecure", &["true"]).load();
+    let first = fixture.flag("cluster_insecure", &["true"]).flag("replication_factor", &["5"]).load();
     let again = Fixture::default().file(&first.printed.replace("\"***\"", "\"guest\"")).load();
     assert_eq!(again.errors, []);
     assert_eq!(format!("{:?}", again.config), format!("{:?}", first.config));
@@ -319,8 +319,10 @@ fn every_setting_is_read_and_has_its_documented_default() {
             "{} is never read",
             setting.key
         );
-        // Skip `cluster_listen`, because setting it explicitly opens the port even without authentication.
-        if let Some(default) = setting.default.filter(|_| setting.key != "cluster_listen") {
+        // An explicit `cluster_listen` opens the port even without authentication, and an explicit
+        // `replication_factor` is compared with the cluster's.
+        let has_effect = ["cluster_listen", "replication_factor"].contains(&setting.key);
+        if let Some(default) = setting.default.filter(|_| !has_effect) {
             fixture = fixture.variable(&setting.variable(), default);
         }
     }
