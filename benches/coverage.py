@@ -67,6 +67,7 @@ UNMEASURED = {
     ),
     "done by the browser, the supervisor or Kubernetes": "O7 P3-P10",
     "a migration runs once, and needs RabbitMQ beside Warren": "S15-S19 S19a S19b S19c S19d S19e",
+    "an export or import is a one-off task, and has no case yet": "M9",
     "not implemented": "G134",
 }
 

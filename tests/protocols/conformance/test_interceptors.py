@@ -92,7 +92,9 @@ def test_a_message_of_any_protocol_has_the_time_and_the_node_in_every_other(node
     reader.abort()
     for received in [link.receive().message for _ in bodies], [Message.decode(data) for _, data in records]:
         assert [int(one.annotations[RECEIVED]) for one in received] == times
-        assert {(one.annotations[ROUTED_BY], len(one.application)) for one in received} == {(name, 0)}
+        assert {one.annotations[ROUTED_BY] for one in received} == {name}
+        # Only the STOMP publisher sends a header of its own.
+        assert [key for one in received for key in one.application] == ["receipt"]
 
     subscriber = stomp.Client.tcp(node.stomp_port).login()
     subscriber.send("SUBSCRIBE", id="s", destination=f"/amq/queue/{for_stomp}")
