@@ -166,6 +166,20 @@ def rebuild(node):
     return old
 
 
+def terms(node):
+    return [group["term"] for group in node.http("/api/warren/shards")]
+
+
+def hand_over(source, target):
+    """Moves every leadership to `target`, which starts a new term where `source` led."""
+    assert http(target, "POST", f"/warren/nodes/{target.name}/undrain", {})[0] == 204
+    assert http(target, "POST", f"/warren/nodes/{source.name}/maintenance", {})[0] == 204
+    eventually(
+        lambda: {group["leader"] for group in target.http("/api/warren/shards")} == {target.name},
+        f"{target.name} leads",
+    )
+
+
 def test_a_diverged_node_is_rebuilt_and_its_messages_are_recovered(small, binary, tmp_path):
     diverged, outdated, reverted = small.nodes
     with small:
@@ -178,6 +192,8 @@ def test_a_diverged_node_is_rebuilt_and_its_messages_are_recovered(small, binary
         small.wait_ready()
         confirmed(diverged, [b"only copy"])
         confirmed(diverged, [b"last"])
+        # The handover at the stop adds a term.
+        lost_term = max(terms(diverged)) + 1
         diverged.stop()
         reverted.kill()
         reverted.wipe()
@@ -185,13 +201,12 @@ def test_a_diverged_node_is_rebuilt_and_its_messages_are_recovered(small, binary
         outdated.start()
         reverted.start()
         small.wait_ready()
+        # The reverted node waits for the log with the highest term, so the sound node must have that one.
+        hand_over(reverted, outdated)
+        while min(terms(outdated)) <= lost_term:
+            hand_over(outdated, reverted)
+            hand_over(reverted, outdated)
         confirmed(outdated, [b"later"])
-        # If the reverted node led when it is found out, it could have entries that the sound one lacks.
-        assert http(outdated, "POST", "/warren/nodes/n3/maintenance", {})[0] == 204
-        eventually(
-            lambda: {group["leader"] for group in outdated.http("/api/warren/shards")} == {outdated.name},
-            "the sound node leads",
-        )
         diverged.start()
         assert "start it with an empty one" in problems.reported(outdated, "diverged", "n1")["cure"]
         # The third node's replicas need the votes or reports of both others to recover.
