@@ -1,27 +1,17 @@
 """A browser in front of a cluster, and a shop whose messages it looks at."""
 
 import os
-import shutil
 import uuid
 from pathlib import Path
 
 import pytest
 from kit import amqp
 from kit import cluster as clusters
+from kit.browser import launch_chromium
 from kit.http import http
 from kit.stream import speak_streams
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import expect
 
-# What the browser would ask of the rest of the world.
-QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]
-# The address bar's popups would cost a second of CPU for each window. This list replaces Playwright's own, so
-# it repeats the features that would disturb a test or use the network.
-DISABLED_FEATURES = (
-    "WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,InitialWebUI,PreloadTopChromeWebUI,"
-    "AvoidUnnecessaryBeforeUnloadCheckSync,AvoidCorsURLLoaderRestartOnRedirect,DestroyProfileOnBrowserClose,"
-    "HttpsUpgrades,HttpsFirstBalancedModeAutoEnable,PaintHolding,ThirdPartyStoragePartitioning,LensOverlay,"
-    "MediaRouter,OptimizationHints,NetworkTimeServiceQuerying,AimEnabled,PreconnectToSearch"
-)
 DESK, PHONE = {"width": 1440, "height": 900}, {"width": 390, "height": 844}
 # Where axe-core is: warren.sh installs it.
 AXE = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "web"
@@ -29,17 +19,9 @@ AXE = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren")) / "web
 
 @pytest.fixture(scope="package")
 def chromium():
-    """The browser found on PATH, or named by $CHROMIUM; the test is skipped aloud when there is none."""
-    path = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
-    if path is None:
-        pytest.skip("no chromium: install Debian's package `chromium` or set CHROMIUM")
     expect.set_options(timeout=20_000)
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(
-            executable_path=path, args=[*QUIET, f"--disable-features={DISABLED_FEATURES}"]
-        )
+    with launch_chromium() as browser:
         yield browser
-        browser.close()
 
 
 @pytest.fixture(scope="package")

@@ -1,16 +1,14 @@
 """A web page talks to the broker."""
 
 import os
-import shutil
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import sync_playwright
+from kit.browser import launch_chromium
 
 CACHE = Path(os.environ.get("WARREN_CACHE", Path.home() / ".cache/warren"))
-QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]
 
 # Subscribes, sends once that is confirmed, and returns what comes back.
 TALK = """([url, queue]) => new Promise((resolve, reject) => {
@@ -44,13 +42,8 @@ TALK_MQTT = """([url, topic]) => new Promise((resolve, reject) => {
 
 @pytest.fixture(scope="module")
 def chromium():
-    path = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("google-chrome")
-    if path is None:
-        pytest.skip("no chromium: install Debian's package `chromium` or set CHROMIUM")
-    with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=path, args=QUIET)
+    with launch_chromium() as browser:
         yield browser
-        browser.close()
 
 
 @pytest.fixture
