@@ -9,7 +9,7 @@ mod streams;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -137,6 +137,10 @@ struct FaultTimeline {
 impl FaultTimeline {
     fn last_fault_ms(&self, host: Host) -> Option<u64> {
         self.affected.get(&host)?.last().copied()
+    }
+
+    fn has_died(&self, host: Host, period_ms: Range<u64>) -> bool {
+        self.died.get(&host).is_some_and(|times| times.iter().any(|at| period_ms.contains(at)))
     }
 }
 

@@ -120,7 +120,6 @@ impl Inner {
     /// Whether an ack or other frame that the session sent at time `at` must have been committed by `now`.
     fn is_recorded(&self, at: u64, session: u64, now: u64) -> bool {
         let Some(of) = self.sessions.get(&session) else { return false };
-        let died = self.fault_timeline.died.get(&of.host).map(Vec::as_slice).unwrap_or_default();
         let current = self.fault_timeline.quiet_since.map(|since| (since, now));
         self.fault_timeline.quiet_periods.iter().copied().chain(current).any(|(from, to)| {
             let from = from.max(at);
@@ -128,7 +127,7 @@ impl Inner {
             // survived that period.
             from.saturating_add(QUIET_PERIOD_MS) <= to
                 && of.ended.is_none_or(|ended| ended > from + 1000)
-                && !died.iter().any(|died| (of.started_ms..from + QUIET_PERIOD_MS).contains(died))
+                && !self.fault_timeline.has_died(of.host, of.started_ms..from + QUIET_PERIOD_MS)
         })
     }
 
@@ -144,6 +143,9 @@ impl Inner {
     fn is_certainly_connected(&self, session: u64, since: u64) -> bool {
         let Some(of) = self.sessions.get(&session) else { return false };
         let last_fault_ms = self.fault_timeline.last_fault_ms(of.host).unwrap_or_default();
-        of.ended.is_none() && last_fault_ms.saturating_add(QUIET_PERIOD_MS) < since
+        // After a power loss, the client notices the end of its connection only at a timeout.
+        of.ended.is_none()
+            && !self.fault_timeline.has_died(of.host, of.started_ms..since)
+            && last_fault_ms.saturating_add(QUIET_PERIOD_MS) < since
     }
 }
