@@ -3,6 +3,9 @@
 //! A client retries its unconfirmed publishes on another connection after `connection.close`. To make that
 //! safe, the server confirms every publish that it has accepted before it closes, and accepts no new publish
 //! that the client would retry. [`crate::Machine`] decides when to close.
+//!
+//! It also starts no new `basic.get`. A fetched message that the close cuts off returns behind later ones, and so is
+//! flagged as redelivered although no client has seen it.
 
 use warren_types::ChannelNumber;
 
@@ -12,11 +15,12 @@ use crate::content::Incoming;
 use crate::error::MethodId;
 use crate::frame::{Frame, method_id};
 
+const GET: MethodId = MethodId::new(60, 70);
 const COMMIT: MethodId = MethodId::new(90, 20);
 
 impl Connection {
-    /// Stops accepting publishes in confirm mode, and commits that contain publishes. Other frames are
-    /// processed until the first of those arrives.
+    /// Stops accepting gets, publishes in confirm mode, and commits that contain publishes. Other frames are
+    /// processed until the first such publish or commit arrives.
     pub fn start_drain(&mut self) {
         if self.drain == Drain::Off {
             self.drain = Drain::Started;
@@ -32,17 +36,23 @@ impl Connection {
         })
     }
 
+    /// Whether a `basic.get` is waiting for its response.
+    pub(crate) fn has_get_in_flight(&self) -> bool {
+        self.channels.iter().any(|slot| matches!(slot, Slot::Open(channel) if channel.pending_id() == GET))
+    }
+
     pub(crate) fn is_discarding(&self) -> bool {
         self.drain == Drain::Discarding
     }
 
-    /// Decides whether a frame that arrives during the drain is discarded.
+    /// Decides whether a frame is discarded. Must be called only during the drain.
     pub(super) fn discards_while_draining(&mut self, frame: &Frame) -> bool {
         if self.drain == Drain::Started && self.is_retried_by_client(frame) {
             self.drain = Drain::Discarding;
         }
-        if matches!(self.drain, Drain::Off | Drain::Started) {
-            return false;
+        if self.drain == Drain::Started {
+            // The close answers it. `get-empty` would be false.
+            return matches!(frame, Frame::Method(_, payload) if method_id(payload) == Some(GET));
         }
         match frame {
             Frame::Heartbeat => false,

@@ -2,7 +2,7 @@
 //! the connection:
 //!
 //! 1. Deliveries stop. A worker's replies are still accepted while it acknowledges the deliveries that it holds.
-//! 2. Publishes that the client would retry are no longer accepted, and the outstanding confirms are sent.
+//! 2. Gets, and publishes that the client would retry, are no longer accepted. The outstanding ones are answered.
 //! 3. Reading stops until publishes without confirms are stored too, so that publishes on the client's next
 //!    connection cannot overtake them.
 //! 4. `connection.close` is sent. Later publishes are discarded, so the socket of a publisher that only writes is
@@ -21,7 +21,7 @@ use super::Machine;
 /// shutdown.
 const ACK_GRACE: Duration = Duration::from_millis(250);
 
-/// How long a client that keeps acknowledging deliveries may delay the close.
+/// How long a client that keeps acknowledging deliveries, or a get in flight, may delay the close.
 const WORK_GRACE_MAX: Duration = Duration::from_secs(1);
 
 /// A graceful close in progress.
@@ -33,6 +33,8 @@ pub(super) struct Drain {
     deadline: Option<Duration>,
     /// Set while publishes are still accepted.
     working: Option<Working>,
+    /// The deadline for the gets in flight. `None` once the wait for them has ended.
+    gets_until: Option<Duration>,
     /// The deadline for outstanding acks. `None` until the wait for them starts.
     acks_until: Option<Duration>,
     /// Whether the machine is waiting for [`warren_types::connection::Event::Drained`].
@@ -55,6 +57,7 @@ impl Drain {
     pub(super) fn deadline(&self) -> Option<Duration> {
         self.deadline
             .into_iter()
+            .chain(self.gets_until)
             .chain(self.acks_until)
             .chain(self.working.as_ref().map(|working| working.until))
             .min()
@@ -83,6 +86,7 @@ impl Machine {
                     is_shutdown,
                     deadline,
                     working,
+                    gets_until: Some(latest),
                     acks_until: None,
                     awaits_broker: false,
                     has_confirmed: false,
@@ -105,6 +109,7 @@ impl Machine {
         // A blocked publish gets no confirm. `AwaitStored` waits for the earlier ones.
         let is_drained = self.connection.is_drained() || self.is_blocked();
         let Some(drain) = &mut self.drain else { return };
+        drain.gets_until.take_if(|until| now >= *until || !self.connection.has_get_in_flight());
         if drain.deadline.take_if(|deadline| now >= *deadline).is_some() {
             (drain.awaits_broker, drain.acks_until) = (true, None);
             let text = "timed out waiting for confirms; the client's retries may create duplicates";
@@ -112,7 +117,7 @@ impl Machine {
                 .commands
                 .extend([Command::Log(Severity::Warning, text.into()), Command::TakeConfirms]);
         }
-        if drain.awaits_broker || !is_idle || !is_drained {
+        if drain.awaits_broker || !is_idle || !is_drained || drain.gets_until.is_some() {
             // An expired grace period must not keep waking the task.
             drain.acks_until = drain.acks_until.filter(|until| *until > now);
             return;

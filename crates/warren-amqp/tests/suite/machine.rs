@@ -138,6 +138,17 @@ fn shutdown() -> Event {
     Event::Close { error, grace: Some(Duration::from_secs(3)), is_shutdown: true }
 }
 
+fn got() -> Event {
+    let got = FetchedMessage {
+        source: source(1, None),
+        redelivered: false,
+        counts: warren_types::DeliveryCounts::default(),
+        message: message(b"got"),
+        remaining: 1,
+    };
+    Event::Response { channel: C1, tag: 0, reply: Ok(Reply::Got(Some(got))) }
+}
+
 #[test]
 fn the_handshake_times_out_and_an_early_timer_has_no_effect() {
     let mut driver = Driver::new();
@@ -276,13 +287,27 @@ fn a_fetched_message_is_reported_as_sent_before_the_next_request_starts() {
     driver.send(1, calls::get(&s("q"), AckMode::Automatic));
     driver.send(1, calls::get(&s("q"), AckMode::Automatic));
     assert_eq!(driver.steps(), ["Request"]);
-    let got = FetchedMessage {
-        source: source(1, None),
-        redelivered: false,
-        counts: warren_types::DeliveryCounts::default(),
-        message: message(b"got"),
-        remaining: 1,
-    };
-    let response = Event::Response { channel: C1, tag: 0, reply: Ok(Reply::Got(Some(got))) };
-    assert_eq!(driver.event(response), ["Credit", "Request"]);
+    assert_eq!(driver.event(got()), ["Credit", "Request"]);
+}
+
+#[test]
+fn a_drain_answers_the_get_in_flight_and_starts_no_other() {
+    let mut driver = Driver::open_without_confirms();
+    driver.send(1, calls::get(&s("q"), AckMode::Automatic));
+    assert_eq!(driver.steps(), ["Request"]);
+    assert!(driver.event(shutdown()).is_empty());
+    driver.send(1, calls::get(&s("q"), AckMode::Automatic));
+    driver.publish();
+    assert!(driver.steps().is_empty());
+    assert_eq!(driver.event(got()), ["Credit", "Publish", "AwaitStored"]);
+}
+
+#[test]
+fn a_get_without_a_response_delays_a_drain_by_a_second() {
+    let mut driver = Driver::open_without_confirms();
+    driver.send(1, calls::get(&s("q"), AckMode::Manual));
+    assert_eq!(driver.steps(), ["Request"]);
+    assert!(driver.event(shutdown()).is_empty());
+    assert_eq!(driver.expire(), ["AwaitStored"]);
+    assert_eq!(driver.now, Duration::from_secs(1));
 }
