@@ -40,6 +40,7 @@ MEASURED = {
     "http-among-queues": "H140 H146 N1 O1 O6",
     "http-among-connections": "N3",
     "cli-messages": "C62 M1 M2 M5 M7 M8",
+    "cli-export-import": "M9",
     "links": "S2 S8 S11 S13",
     "start": "E106",
     "backup": "P1",
@@ -67,7 +68,6 @@ UNMEASURED = {
     ),
     "done by the browser, the supervisor or Kubernetes": "O7 P3-P10",
     "a migration runs once, and needs RabbitMQ beside Warren": "S15-S19 S19a S19b S19c S19d S19e",
-    "an export or import is a one-off task, and has no case yet": "M9",
     "not implemented": "G134",
 }
 

@@ -24,6 +24,18 @@ def publish_and_consume(trial: Trial, count: int) -> None:
     channel.expect(0, "q")
 
 
+def export_and_import(trial: Trial, count: int) -> None:
+    channel = trial.channel()
+    channel.fill(channel.queue("q"), count)
+    channel.queue("copy")
+    with tempfile.TemporaryDirectory() as directory:
+        export, load = (f"queues {verb} {directory}/file -p VHOST" for verb in ("export q", "import copy"))
+        trial.command("queues export", lambda: trial.warren(export) is not None, count)
+        trial.command("queues import", lambda: trial.warren(load) is not None, count)
+    channel.expect(count, "q")
+    require_all(channel.drain("copy", count), count)
+
+
 def inspect_messages(trial: Trial, count: int) -> None:
     channel, last = trial.channel(), body(count - 1).decode()
     channel.fill(channel.queue("q"), count)
@@ -75,8 +87,11 @@ TARGETS = [
     Target(f"consume to a file{TENFOLD}: {TIME}", at_most=10),
     Target(f"publish --lines{TENFOLD}: {SYNCS}", at_most=0.1),
 ]
+# A million messages per minute.
+EXPORT_TARGETS = [Target(f"queues {verb}{TENFOLD}: {TIME}", at_most=60) for verb in ("export", "import")]
 ROWS = [
     Row("cli-publish-consume", 2000, "lines", publish_and_consume, WARREN, TARGETS),
+    Row("cli-export-import", 5000, "messages in a queue", export_and_import, WARREN, EXPORT_TARGETS),
     Row("cli-messages", 2000, "messages in a queue", inspect_messages, WARREN),
     Row("cli-overviews", 500, "queues", overviews, WARREN),
     Row("cli-rabbitmqctl", 100, "queues, and a tenth as many connections", rabbitmq_tools),
