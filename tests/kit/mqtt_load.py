@@ -73,6 +73,8 @@ class Publisher(Client):
                 if self.under_way and now - heard > PATIENCE_S:
                     return
                 continue
+            if packet.kind == mqtt.DISCONNECT:
+                return
             heard = time.monotonic()
             number, _ = self.under_way.get(packet.id, (None, False))
             if packet.kind == mqtt.PUBREC and packet.reason < 0x80:

@@ -21,9 +21,17 @@ def switch(node, binary):
     node.restart()
 
 
-def small_cluster(binary, directory, size=3):
+def small_cluster(binary, directory, size=3, secured=True):
     """Returns a cluster with `SHARDS` shards, for a rolling upgrade. It is not started."""
-    cluster = Cluster(binary, directory, size)
+    cluster = Cluster(binary, directory, size, secured)
     for node in cluster.nodes:
         node.variables["WARREN_SHARDS"] = str(SHARDS)
+    return cluster
+
+
+def open_cluster(binary, directory, size):
+    """Like `small_cluster`, but without credentials, and with cluster ports that listen beyond loopback."""
+    cluster = small_cluster(binary, directory, size, secured=False)
+    for node in cluster.nodes:
+        node.advertised, node.cluster_host = node.cluster_address, "0.0.0.0"
     return cluster

@@ -6,16 +6,8 @@ import pytest
 from kit import amqp, problems
 from kit import cluster as clusters
 from kit.http import http
-from kit.releases import SHARDS, switch
+from kit.releases import open_cluster, switch
 from kit.wait import eventually
-
-
-def open_cluster(binary, directory, size):
-    cluster = clusters.Cluster(binary, directory, size, secured=False)
-    for node in cluster.nodes:
-        node.advertised, node.cluster_host = node.cluster_address, "0.0.0.0"
-        node.variables["WARREN_SHARDS"] = str(SHARDS)
-    return cluster
 
 
 def assert_refuses_a_node_without_the_secret(cluster, member):
