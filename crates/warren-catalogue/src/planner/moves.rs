@@ -76,7 +76,7 @@ pub fn next_moves(view: &ClusterView, concurrency: usize) -> Vec<Move> {
     plan.slots = repair_slots;
     by_copies.iter().for_each(|shard| plan.attempt(shard, Plan::repair));
     plan.slots = other_slots.saturating_sub(repair_slots - plan.slots);
-    by_copies.iter().for_each(|shard| plan.attempt(shard, Plan::mend));
+    by_copies.iter().for_each(|shard| plan.attempt(shard, Plan::correct));
     if !plan.is_held {
         plan.make_space();
         view.shards.iter().for_each(|shard| plan.attempt(shard, Plan::spread));
@@ -242,7 +242,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Plans a move towards the right nodes and the right number of copies.
-    fn mend(&self, shard: &ShardView) -> Option<Move> {
+    fn correct(&self, shard: &ShardView) -> Option<Move> {
         let (layout, replicas) = (&self.layout, &shard.record.replicas);
         if !shard.is_settled && !replicas.iter().any(|node| self.is_removed_while_down(*node)) {
             return None;
