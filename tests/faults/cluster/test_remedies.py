@@ -180,36 +180,72 @@ def hand_over(source, target):
     )
 
 
-def test_a_diverged_node_is_rebuilt_and_its_messages_are_recovered(small, binary, tmp_path):
+def snapshot(node):
+    """Stops a node, and copies its data directory."""
+    node.stop()
+    shutil.copytree(
+        node.data_path, node.directory / f"{node.name}-snapshot", ignore=shutil.ignore_patterns("*.sock")
+    )
+
+
+def revert(node):
+    node.wipe()
+    shutil.copytree(node.directory / f"{node.name}-snapshot", node.data_path)
+    node.log_path.write_text("")
+
+
+def wait_for_line(node, *texts):
+    def probe():
+        return any(all(text in line for text in texts) for line in node.log_path.read_text().splitlines())
+
+    eventually(probe, f"{node.name} logs {texts}", 90)
+
+
+@pytest.mark.parametrize("highest_term", ["sound", "diverged"])
+def test_a_diverged_node_is_rebuilt_and_its_messages_are_recovered(small, binary, tmp_path, highest_term):
     diverged, outdated, reverted = small.nodes
     with small:
         confirmed(diverged, [b"common"])
-        reverted.stop()
-        shutil.copytree(reverted.data_path, tmp_path / "snapshot", ignore=shutil.ignore_patterns("*.sock"))
+        snapshot(reverted)
         # A node that has seen the next start would detect the revert.
-        outdated.stop()
+        snapshot(outdated)
         reverted.start()
         small.wait_ready()
+        # The terms of the next entries are then higher than any in the snapshots.
+        for source, target in (diverged, reverted), (reverted, diverged):
+            hand_over(source, target)
         confirmed(diverged, [b"only copy"])
         confirmed(diverged, [b"last"])
-        # The handover at the stop adds a term.
-        lost_term = max(terms(diverged)) + 1
         diverged.stop()
+        # The stopped node may have started one more election.
+        lost_term = max(terms(reverted)) + 1
         reverted.kill()
-        reverted.wipe()
-        (tmp_path / "snapshot").rename(reverted.data_path)
+        revert(reverted)
         outdated.start()
         reverted.start()
         small.wait_ready()
-        # The reverted node waits for the log with the highest term, so the sound node must have that one.
-        hand_over(reverted, outdated)
+        # With a higher term, the returning node would win an election, and the others would diverge from it.
         while min(terms(outdated)) <= lost_term:
             hand_over(outdated, reverted)
             hand_over(reverted, outdated)
         confirmed(outdated, [b"later"])
         diverged.start()
+        wait_for_line(diverged, "the leader lacks entries", "group=1 ")
+        wait_for_line(reverted, "disk was reverted")
         assert "start it with an empty one" in problems.reported(outdated, "diverged", "n1")["cure"]
-        # The third node's replicas need the votes or reports of both others to recover.
+        if highest_term == "diverged":
+            # Elections reach this state only by chance, so the others return to their snapshots instead.
+            for node in outdated, reverted:
+                node.kill()
+                revert(node)
+            reverted.start()
+            wait_for_line(reverted, "disk was reverted")
+            outdated.start()
+            for node in outdated, reverted:
+                node.wait_ready()
+            confirmed(outdated, [b"later"])
+        # A reverted node needs the reports of both others. The list of problems may not show the revert yet.
+        wait_for_line(reverted, "recovered from the reverted disk")
         problems.cleared(reverted, "reverted_disk")
         assert http(outdated, "POST", "/warren/nodes/n3/undrain", {})[0] == 204
         old = rebuild(diverged)

@@ -156,8 +156,9 @@ impl IssueContext {
             ),
             Condition::Diverged => (
                 "holding committed data that the other nodes have lost",
-                "stop it, move its data directory to a safe place, and start it with an empty one. To recover \
-                 its messages, follow \"A diverged node\" in docs/recovery/runbook.md",
+                "wait until no node has a reverted disk and every group has a leader. Then stop it, move its data \
+                 directory to a safe place, and start it with an empty one. If a group stays without a leader, and \
+                 to recover its messages, follow \"A diverged node\" in docs/recovery/runbook.md",
             ),
             Condition::Corrupt => (
                 "running on a corrupt store",

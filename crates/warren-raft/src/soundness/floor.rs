@@ -9,10 +9,19 @@ use crate::replication::wire::{self, Malformed, Reader};
 use crate::types::LogId;
 
 /// An upper bound for the votes and acknowledgements that a reverted replica has forgotten.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Floor {
     pub(crate) term: u64,
     pub(crate) last: Option<LogId>,
+    /// The node whose log ends at `last`.
+    holder: NodeId,
+}
+
+impl Floor {
+    /// Whether no leader will ever send the floor's last entry, because its replica has diverged since.
+    pub(crate) fn is_unreachable(self, group: GroupId, reports: &BTreeMap<NodeId, NodeReport>) -> bool {
+        reports.get(&self.holder).is_some_and(|report| report.diverged.contains(&group))
+    }
 }
 
 /// The state of one replica.
@@ -31,6 +40,8 @@ pub(crate) struct NodeReport {
     pub(crate) replicas: BTreeMap<GroupId, ReplicaReport>,
     /// The addresses of the node's directly connected peers.
     pub(crate) addresses: BTreeMap<NodeId, String>,
+    /// The groups whose replicas have diverged.
+    pub(crate) diverged: BTreeSet<GroupId>,
 }
 
 impl NodeReport {
@@ -59,6 +70,7 @@ impl NodeReport {
             wire::put_u64(node.0, &mut out);
             wire::put_bytes(address.as_bytes(), &mut out);
         }
+        self.diverged.iter().for_each(|group| out.extend_from_slice(&group.0.to_le_bytes()));
         out.into()
     }
 
@@ -77,7 +89,12 @@ impl NodeReport {
         for _ in 0..reader.u32()? {
             addresses.insert(NodeId(reader.u64()?), reader.text()?);
         }
-        Ok(Self { is_reverted, replicas, addresses })
+        // Release 0.4.0 neither sends nor reads the rest.
+        let mut diverged = BTreeSet::new();
+        while !reader.is_empty() {
+            diverged.insert(GroupId(reader.u32()?));
+        }
+        Ok(Self { is_reverted, replicas, addresses, diverged })
     }
 }
 
@@ -86,21 +103,34 @@ impl NodeReport {
 ///
 /// Every majority must include a node that has reported and was not reverted, because that node remembers what the
 /// majority decided. If several nodes were reverted, all voters must report, and the longest log is the best there is.
+///
+/// A diverged replica never votes or leads again, and keeps its entries for the operator. The floor therefore ignores its
+/// log. If that log is longer, the replica counts like a reverted one, because a missing voter may have the same entries.
 pub(crate) fn of(group: GroupId, reports: &BTreeMap<NodeId, NodeReport>, nodes: usize) -> Option<Floor> {
     let replicas = || reports.iter().filter_map(|(node, report)| Some((*node, report.replicas.get(&group)?)));
-    let (_, longest) = replicas().max_by_key(|(_, replica)| (replica.last, !replica.voters.is_empty()))?;
+    let has_diverged = |node| reports.get(&node).is_some_and(|report| report.diverged.contains(&group));
+    let (holder, longest) = replicas()
+        .filter(|(node, _)| !has_diverged(*node))
+        .max_by_key(|(_, replica)| (replica.last, !replica.voters.is_empty()))?;
+    let ignored: BTreeMap<_, _> = replicas().filter(|(_, replica)| replica.last > longest.last).collect();
+    let is_reliable =
+        |node| reports.get(&node).is_some_and(|report| !report.is_reverted) && !ignored.contains_key(&node);
     let is_known = |voters: &BTreeSet<u64>| {
-        let reported = || voters.iter().filter_map(|voter| reports.get(&NodeId(*voter)));
-        let unreliable = voters.len() - reported().filter(|report| !report.is_reverted).count();
-        unreliable * 2 <= voters.len() || reported().count() == voters.len()
+        let unreliable = voters.iter().filter(|voter| !is_reliable(NodeId(**voter))).count();
+        unreliable * 2 <= voters.len() || voters.iter().all(|voter| reports.contains_key(&NodeId(*voter)))
     };
-    let has_enough =
-        if longest.voters.is_empty() { reports.len() >= nodes } else { longest.voters.iter().all(is_known) };
-    let voters = replicas().filter(|(node, _)| {
-        longest.voters.is_empty() || longest.voters.iter().any(|voters| voters.contains(&node.0))
+    let newest = || ignored.values().copied().chain([longest]);
+    let has_enough = newest().all(|replica| {
+        if replica.voters.is_empty() { reports.len() >= nodes } else { replica.voters.iter().all(is_known) }
     });
-    let term = voters.map(|(_, replica)| replica.term).fold(longest.term, u64::max);
-    has_enough.then_some(Floor { term, last: longest.last })
+    let is_voter = |node: NodeId| {
+        newest().any(|replica| {
+            replica.voters.is_empty() || replica.voters.iter().any(|set| set.contains(&node.0))
+        })
+    };
+    let voters = replicas().filter(|(node, _)| is_voter(*node)).map(|(_, replica)| replica);
+    let term = voters.chain(newest()).map(|replica| replica.term).max()?;
+    has_enough.then_some(Floor { term, last: longest.last, holder })
 }
 
 #[cfg(test)]
@@ -113,12 +143,42 @@ mod tests {
     fn report(is_reverted: bool, term: u64, index: u64, voters: &[&[u64]]) -> NodeReport {
         let voters = voters.iter().map(|voters| voters.iter().copied().collect()).collect();
         let replica = ReplicaReport { term, last: Some(log_id(1, index)), voters };
-        NodeReport { is_reverted, replicas: BTreeMap::from([(GROUP, replica)]), addresses: BTreeMap::new() }
+        NodeReport { is_reverted, replicas: BTreeMap::from([(GROUP, replica)]), ..NodeReport::default() }
+    }
+
+    fn diverged(report: NodeReport) -> NodeReport {
+        NodeReport { diverged: BTreeSet::from([GROUP]), ..report }
+    }
+
+    fn by_node(reports: &[NodeReport]) -> BTreeMap<NodeId, NodeReport> {
+        (1..).map(NodeId).zip(reports.iter().cloned()).collect()
     }
 
     fn floor(reports: &[NodeReport]) -> Option<(u64, u64)> {
-        let reports = (1..).map(NodeId).zip(reports.iter().cloned()).collect();
-        of(GROUP, &reports, 5).map(|floor| (floor.term, floor.last.unwrap().index))
+        of(GROUP, &by_node(reports), 5).map(|floor| (floor.term, floor.last.unwrap().index))
+    }
+
+    #[test]
+    fn a_diverged_replica_adds_its_term_but_not_its_log() {
+        let of_three = |is_reverted, term, index| report(is_reverted, term, index, &[&[1, 2, 3]]);
+        let (own, sound, longest) = (of_three(true, 1, 5), of_three(false, 2, 7), of_three(false, 4, 9));
+        let before = by_node(&[own.clone(), sound.clone(), longest.clone()]);
+        let after = [own.clone(), sound, diverged(longest.clone())];
+        assert_eq!(floor(&after), Some((4, 7)));
+        assert_eq!(floor(&[own, diverged(longest)]), None);
+        let first = of(GROUP, &before, 3).unwrap();
+        assert!(!first.is_unreachable(GROUP, &before) && first.is_unreachable(GROUP, &by_node(&after)));
+    }
+
+    #[test]
+    fn a_missing_voter_may_have_the_entries_of_a_diverged_replica() {
+        let of_five = |is_reverted, index| report(is_reverted, 1, index, &[&[1, 2, 3, 4, 5]]);
+        let with = |last| floor(&[of_five(true, 5), of_five(false, 7), of_five(false, 7), diverged(last)]);
+        assert_eq!(with(of_five(false, 9)), None);
+        assert_eq!(with(of_five(false, 6)), Some((1, 7)), "the floor covers its log");
+        let of_three = |is_reverted| report(is_reverted, 1, 5, &[&[1, 2, 3]]);
+        let moved = diverged(report(false, 1, 9, &[&[1, 3, 4]]));
+        assert_eq!(floor(&[of_three(true), of_three(false), moved]), None);
     }
 
     #[test]
@@ -150,7 +210,10 @@ mod tests {
         let report = NodeReport { addresses, ..report(true, 3, 4, &[&[1, 2], &[2, 3]]) };
         assert_eq!(report.voter_addresses().map(|(node, _)| node.0).collect::<Vec<_>>(), [3]);
         let bytes = report.encode();
-        assert_eq!(NodeReport::decode(bytes.clone()), Ok(report));
+        assert_eq!(NodeReport::decode(bytes.clone()), Ok(report.clone()));
+        let report = diverged(report);
+        assert!(report.encode().starts_with(&bytes), "the previous release reads only this part");
+        assert_eq!(NodeReport::decode(report.encode()), Ok(report));
         assert!((2..bytes.len()).all(|end| NodeReport::decode(bytes.slice(..end)).is_err()));
     }
 }

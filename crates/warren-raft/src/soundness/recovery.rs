@@ -91,12 +91,13 @@ async fn recover(shared: &Shared) {
         state.fences.clear();
     });
     witness::save(shared).await;
+    tracing::info!("recovered from the reverted disk");
 }
 
-/// Adds the floors of the groups that have none yet, if enough nodes respond.
+/// Adds the missing floors, and replaces those that have become unreachable, if enough nodes respond.
 async fn find_floors(shared: &Shared, floors: &mut BTreeMap<GroupId, Floor>) {
     let mut groups = shared.groups.all();
-    groups.retain(|group| !floors.contains_key(&group.id));
+    groups.retain(|group| !is_done(shared, floors, group.id));
     // A node that has lost all of its data is refused when it joins, and must not store a term meanwhile.
     if groups.is_empty() || !shared.has_cluster.load(Ordering::Acquire) {
         return;
@@ -120,7 +121,9 @@ async fn find_floors(shared: &Shared, floors: &mut BTreeMap<GroupId, Floor>) {
         }
     }
     for group in groups {
-        if let Some(floor) = floor::of(group.id, &reports, table.len() + 1)
+        // Any other floor stays, because a replica might never catch up with one that follows its leader.
+        if floors.get(&group.id).is_none_or(|floor| floor.is_unreachable(group.id, &reports))
+            && let Some(floor) = floor::of(group.id, &reports, table.len() + 1)
             && raise_term(&group, floor).await
         {
             floors.insert(group.id, floor);
@@ -144,12 +147,16 @@ async fn raise_term(group: &Group, floor: Floor) -> bool {
     response.is_ok_and(|response| response.vote.leader_id.term >= floor.term)
 }
 
-/// Whether every replica has applied its floor. The catalogue comes first, because it may add replicas.
+/// Whether a replica has applied its floor, or has diverged. A diverged one accepts no entries, and stays fenced anyway.
+fn is_done(shared: &Shared, floors: &BTreeMap<GroupId, Floor>, id: GroupId) -> bool {
+    let group = shared.groups.get(id).zip(floors.get(&id));
+    group.is_some_and(|(group, floor)| group.machine.progress().applied >= floor.last)
+        || shared.soundness.has_diverged(id)
+}
+
+/// Whether every replica is done. The catalogue comes first, because it may add replicas.
 fn has_caught_up(shared: &Shared, floors: &BTreeMap<GroupId, Floor>) -> bool {
-    let is_done = |id: GroupId| {
-        let group = shared.groups.get(id).zip(floors.get(&id));
-        group.is_some_and(|(group, floor)| group.machine.progress().applied >= floor.last)
-    };
+    let is_done = |id: GroupId| is_done(shared, floors, id);
     let placed = || -> Vec<GroupId> {
         let catalogue = shared.catalogue.read();
         let placed = catalogue.shards().filter(|shard| shard.replicas.contains(&shared.options.node));
@@ -176,7 +183,8 @@ pub(crate) async fn report(shared: &Shared) -> Option<NodeReport> {
     let table = shared.peers.table();
     let direct = table.iter().filter(|(_, peer)| peer.is_connected() && peer.relay.is_none());
     let addresses = direct.map(|(node, peer)| (*node, peer.address.clone())).collect();
-    Some(NodeReport { is_reverted: shared.soundness.is_reverted(), replicas, addresses })
+    let diverged = shared.soundness.state.borrow().stored.diverged.clone();
+    Some(NodeReport { is_reverted: shared.soundness.is_reverted(), replicas, addresses, diverged })
 }
 
 /// Describes a halted replica from its log. Without its entries, the caller could vote for a log that lacks them.
