@@ -164,8 +164,7 @@ impl Group {
             // commit notification.
             None => sending.spare_copy_delay.min(commit_waiters::COMMIT_DELAY),
         };
-        let deferred_followers =
-            Arc::new(DeferredFollowers::new(delay, log.truncations(), Arc::clone(&commit_waiters)));
+        let deferred_followers = Arc::new(DeferredFollowers::new(delay, Arc::clone(&commit_waiters)));
         let network = NetworkFactory {
             peers: peers.clone(),
             group: id,
@@ -174,6 +173,7 @@ impl Group {
             commit_waiters: Arc::clone(&commit_waiters),
             purges: purges.subscribe(),
             deferred_followers: (!delay.is_zero()).then(|| Arc::clone(&deferred_followers)),
+            truncations: log.truncations(),
         };
         let built = Raft::build(node.0, config, network, log.clone(), machine.clone()).await;
         let raft = built.map_err(|error| StartError::Group { group: id, reason: error.to_string() })?;

@@ -145,13 +145,6 @@ impl<S: Stream<Item = AppendRequest> + Unpin, P: Fn() -> Duration> Requests<S, P
                 Some(pace) => pace.deferral().await,
                 None => None,
             };
-            if deferred_since.is_some()
-                && self.pace.as_ref().is_some_and(|pace| pace.follower_stream.is_stale())
-            {
-                // End the stream here. openraft notices the loss of leadership only while it waits for
-                // entries, not when it is polled for more.
-                return None;
-            }
             tokio::select! {
                 biased;
                 request = input.next() => match request {
@@ -195,7 +188,6 @@ mod tests {
 
     use super::*;
     use crate::replication::deferred_followers::DeferredFollowers;
-    use crate::storage::log_store::Truncations;
     use crate::types::{Entry, Payload, Vote, log_id};
 
     const FOREVER: Duration = Duration::from_secs(3600);
@@ -286,8 +278,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_deferred_follower_gets_entries_once_it_is_needed() {
-        let truncations = Truncations::default();
-        let copies = Arc::new(DeferredFollowers::new(FOREVER, truncations.clone(), Arc::default()));
+        let copies = Arc::new(DeferredFollowers::new(FOREVER, Arc::default()));
         copies.set_voters(vec![2, 3]);
         let streams = [2, 3].map(|voter| Arc::new(copies.open(voter)));
         for (follower_stream, waits) in streams.iter().zip([false, true]) {
@@ -301,27 +292,6 @@ mod tests {
                 copies.disable_temporarily(Instant::now());
                 assert_eq!(paced.next().await, Some((1, 5)));
             }
-        }
-    }
-
-    #[tokio::test]
-    async fn a_deferred_stream_ends_when_its_entries_are_truncated() {
-        let truncations = Truncations::default();
-        let copies =
-            Arc::new(DeferredFollowers::new(Duration::from_millis(1), truncations.clone(), Arc::default()));
-        copies.set_voters(vec![2, 3]);
-        let [needed, spare] = [2, 3].map(|voter| Arc::new(copies.open(voter)));
-        needed.on_response(6, Instant::now());
-        for is_stale in [false, true] {
-            let mut paced = Paced::to(request(&[5], 4), FOREVER, Some(Arc::clone(&spare)));
-            assert_eq!(paced.next().await, Some((1, 4)));
-            spare.on_response(5, Instant::now());
-            paced.submit(request(&[6], 5)).await;
-            if is_stale {
-                truncations.add();
-            }
-            assert_eq!(paced.next().await, (!is_stale).then_some((1, 5)));
-            spare.on_response(6, Instant::now());
         }
     }
 }

@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::replication::commit_waiters::CommitWaiters;
-use crate::storage::log_store::Truncations;
 
 /// The response time above which a follower is no longer relied on for a majority.
 pub(crate) const OVERDUE_THRESHOLD: Duration = Duration::from_millis(10);
@@ -29,7 +28,6 @@ const TRANSFER_WINDOW: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct DeferredFollowers {
     delay: Duration,
-    truncations: Truncations,
     /// The followers that wait for commits, and so are never deferred.
     commit_waiters: Arc<CommitWaiters>,
     state: Mutex<State>,
@@ -119,8 +117,8 @@ impl State {
 impl DeferredFollowers {
     /// Creates the tracker. Entries for followers that are not needed for a majority are deferred by up to
     /// `delay`. Zero disables deferral.
-    pub(crate) fn new(delay: Duration, truncations: Truncations, commit_waiters: Arc<CommitWaiters>) -> Self {
-        Self { delay, truncations, commit_waiters, state: Mutex::default(), changes: watch::Sender::new(()) }
+    pub(crate) fn new(delay: Duration, commit_waiters: Arc<CommitWaiters>) -> Self {
+        Self { delay, commit_waiters, state: Mutex::default(), changes: watch::Sender::new(()) }
     }
 
     /// Sets the other voters. They must be in the order in which they would campaign, so that the likely next
@@ -149,12 +147,7 @@ impl DeferredFollowers {
         drop(state);
         // The new stream may have replaced one on which the majority relied.
         self.changes.send_replace(());
-        FollowerStream {
-            deferred_followers: Arc::clone(self),
-            follower,
-            stream,
-            truncations: self.truncations.count(),
-        }
+        FollowerStream { deferred_followers: Arc::clone(self), follower, stream }
     }
 }
 
@@ -164,17 +157,9 @@ pub(crate) struct FollowerStream {
     deferred_followers: Arc<DeferredFollowers>,
     follower: u64,
     stream: u64,
-    /// The log's truncation count when the stream was opened.
-    truncations: u64,
 }
 
 impl FollowerStream {
-    /// Whether the log was truncated since the stream was opened, which means that this node is no longer the
-    /// leader.
-    pub(crate) fn is_stale(&self) -> bool {
-        self.deferred_followers.truncations.count() != self.truncations
-    }
-
     /// Returns a receiver that is notified when a deferred follower may be needed for a majority.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.deferred_followers.changes.subscribe()
@@ -253,8 +238,7 @@ mod tests {
     const DELAY: Duration = Duration::from_millis(50);
 
     fn deferred_followers(voters: &[u64]) -> (Arc<DeferredFollowers>, Vec<FollowerStream>) {
-        let deferred_followers =
-            Arc::new(DeferredFollowers::new(DELAY, Truncations::default(), Arc::default()));
+        let deferred_followers = Arc::new(DeferredFollowers::new(DELAY, Arc::default()));
         deferred_followers.set_voters(voters.to_vec());
         let streams: Vec<_> = voters.iter().map(|voter| deferred_followers.open(*voter)).collect();
         streams.iter().for_each(|stream| stream.on_response(0, Instant::now()));

@@ -4,6 +4,7 @@ pub(crate) mod append_requests;
 pub(crate) mod commit_batching;
 pub(crate) mod commit_waiters;
 pub(crate) mod deferred_followers;
+pub(crate) mod deposed;
 pub(crate) mod follower_reads;
 pub(crate) mod network;
 pub(crate) mod omitted_bodies;

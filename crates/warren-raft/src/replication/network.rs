@@ -27,11 +27,13 @@ use crate::replication::append_requests::paced;
 use crate::replication::commit_batching::CommitBatcher;
 use crate::replication::commit_waiters::CommitWaiters;
 use crate::replication::deferred_followers::DeferredFollowers;
+use crate::replication::deposed::TruncationGuard;
 use crate::replication::omitted_bodies;
 use crate::replication::reclaimable_stream::reclaimable;
 use crate::replication::wire;
 use crate::runtime::HEARTBEAT_TIMEOUT;
 use crate::soundness::state::{Fence, Soundness};
+use crate::storage::log_store::Truncations;
 use crate::storage::snapshot::{self, SnapshotData};
 use crate::storage::snapshot_rate::RateLimiter;
 use crate::types::{
@@ -64,6 +66,7 @@ pub(crate) struct NetworkFactory {
     pub(crate) purges: watch::Receiver<LogIndex>,
     /// Decides which followers are deferred. `None` if deferral is disabled.
     pub(crate) deferred_followers: Option<Arc<DeferredFollowers>>,
+    pub(crate) truncations: Truncations,
 }
 
 /// The client that sends a group's Raft messages to one peer.
@@ -77,6 +80,8 @@ pub(crate) struct Network {
     commit_waiters: Arc<CommitWaiters>,
     purges: watch::Receiver<LogIndex>,
     deferred_followers: Option<Arc<DeferredFollowers>>,
+    /// openraft creates new clients for each term in which this node leads.
+    truncation_guard: TruncationGuard,
 }
 
 impl NetworkFactory {
@@ -96,6 +101,7 @@ impl NetworkFactory {
             commit_waiters: Arc::clone(&self.commit_waiters),
             purges: self.purges.clone(),
             deferred_followers: self.deferred_followers.clone(),
+            truncation_guard: TruncationGuard::new(self.truncations.clone()),
         }
     }
 }
@@ -230,7 +236,7 @@ impl RaftNetworkV2<Types> for Network {
             return stream_append_sequential(self, input, option);
         }
         Box::pin(async move {
-            let mut input = input;
+            let mut input = self.truncation_guard.clone().watch(input);
             // Take the first request here, because openraft applies its backoff after errors only inside the request
             // stream.
             let Some(first) = input.next().await else {
