@@ -12,7 +12,15 @@ impl Catalogue {
     /// Returns a shard's last recovery, if it has had one.
     #[must_use]
     pub fn shard_recovery(&self, shard: ShardId) -> Option<ShardRecovery> {
-        self.cluster.as_ref()?.recoveries.iter().find(|recovery| recovery.shard == shard).copied()
+        self.cluster.as_ref()?.recoveries.iter().rfind(|recovery| recovery.shard == shard).copied()
+    }
+
+    /// Returns the generation of a shard's last finished recovery. No later recovery may choose an older copy.
+    #[must_use]
+    pub fn finished_shard_generation(&self, shard: ShardId) -> Generation {
+        let mut recoveries = self.cluster.iter().flat_map(|cluster| &cluster.recoveries);
+        let finished = recoveries.find(|recovery| recovery.shard == shard && recovery.is_finished);
+        finished.map(|recovery| recovery.generation).unwrap_or_default()
     }
 
     /// Returns the oldest generation of a shard that may serve.
@@ -39,7 +47,8 @@ impl Catalogue {
             }
         }
         if let Some(cluster) = &mut self.cluster {
-            cluster.recoveries.retain(|other| other.shard != shard);
+            // A finished recovery stays before a pending one, until that has finished too.
+            cluster.recoveries.retain(|other| other.shard != shard || (other.is_finished && !is_finished));
             cluster.recoveries.push(wanted);
             cluster.recoveries.sort_by_key(|recovery| recovery.shard);
         }

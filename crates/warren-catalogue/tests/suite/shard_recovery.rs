@@ -52,3 +52,16 @@ fn only_a_later_generation_replaces_a_recovery() {
     let restored = catalogue.into_single_node(&node(9), 8).unwrap();
     assert_eq!(restored.shard_recovery(SHARD), None);
 }
+
+#[test]
+fn the_last_finished_generation_outlasts_pending_recoveries() {
+    let mut catalogue = formed_cluster(3, 1);
+    for (generation, is_finished, finished) in
+        [(1, false, 0), (1, true, 1), (2, false, 1), (3, false, 1), (3, true, 3)]
+    {
+        apply(&mut catalogue, recovery(generation, 2, is_finished));
+        let decoded = Catalogue::decode(&catalogue.encode()).unwrap();
+        let found = (decoded.shard_generation(SHARD).0, decoded.finished_shard_generation(SHARD).0);
+        assert_eq!(found, (generation, finished));
+    }
+}

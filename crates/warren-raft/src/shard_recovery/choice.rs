@@ -61,19 +61,21 @@ pub enum RecoveryRefusal {
     TooManyRecoveries,
 }
 
-/// Chooses among the `reports` of all reachable nodes. `last` is the shard's last recovery.
+/// Chooses among the `reports` of all reachable nodes. `last` is the shard's last recovery, and `finished` the
+/// generation of the last one that has finished.
 pub(crate) fn choose(
     record: &ShardRecord,
     last: Option<ShardRecovery>,
+    finished: Generation,
     reports: &BTreeMap<NodeId, CopyReport>,
 ) -> Result<RecoveryPlan, RecoveryRefusal> {
     let generation = |copy: &CopyReport| Generation::of(Term(copy.term));
     let recorded = last.map(|last| last.generation).unwrap_or_default();
-    // Until a recovery has finished, the other copies stay in place, in case the chosen node fails too.
     let is_pending = last.is_some_and(|last| !last.is_finished);
     let copies = || {
         let all = reports.iter().filter(|(_, copy)| copy.last.is_some() && !copy.is_halted);
-        all.filter(|(_, copy)| is_pending || generation(copy) >= recorded)
+        // Until a recovery has finished, the other copies stay in place, in case the chosen node fails too.
+        all.filter(|(_, copy)| generation(copy) >= finished)
     };
     // A reverted log is still valid, and corruption may be in another shard, but a shorter log is a certain loss.
     // On a tie, a replica comes before a copy that has moved away.
@@ -143,7 +145,9 @@ mod tests {
             preferred: NodeId(1),
         };
         let reports = reports.iter().map(|(node, copy)| (NodeId(*node), copy.clone())).collect();
-        choose(&record, last, &reports).map(|plan| (plan.recovery.node.0, plan.recovery.generation.0))
+        let finished = last.map_or(0, |last| last.generation.0 - u64::from(!last.is_finished));
+        choose(&record, last, Generation(finished), &reports)
+            .map(|plan| (plan.recovery.node.0, plan.recovery.generation.0))
     }
 
     fn of_five(reports: &[(u64, CopyReport)]) -> Result<(u64, u64), RecoveryRefusal> {
@@ -192,6 +196,15 @@ mod tests {
         assert_eq!(chosen(&[1], last(false), &[(2, copy(2, 50))]), Ok((2, 2)));
         assert_eq!(chosen(&[1], last(false), &[(1, copy(2, 50))]), Err(RecoveryRefusal::HasMajority));
         assert_eq!(chosen(&[1], last(true), &[(2, copy(2, 50))]), Err(RecoveryRefusal::NoCopy));
+    }
+
+    #[test]
+    fn a_pending_recovery_does_not_bring_back_a_generation_that_an_earlier_one_has_ended() {
+        let pending =
+            ShardRecovery { shard: SHARD, generation: Generation(2), node: NodeId(1), is_finished: false };
+        let from = |term| chosen(&[1], Some(pending), &[(2, copy(term, 50))]);
+        assert_eq!(from(2), Err(RecoveryRefusal::NoCopy));
+        assert_eq!(from(Generation(1).first_term().0), Ok((2, 3)));
     }
 
     #[test]

@@ -43,17 +43,18 @@ pub(crate) async fn plan(shared: &Shared, shard: ShardId) -> Result<RecoveryPlan
 }
 
 async fn try_plan(shared: &Shared, shard: ShardId) -> Result<RecoveryPlan, RecoveryRefusal> {
-    let (record, last, nodes) = {
+    let (record, last, finished, nodes) = {
         let catalogue = shared.catalogue.read();
         let record = catalogue.shard(shard).cloned().ok_or(RecoveryRefusal::UnknownShard)?;
-        (record, catalogue.shard_recovery(shard), Vec::from_iter(catalogue.nodes().map(|node| node.id)))
+        let nodes = Vec::from_iter(catalogue.nodes().map(|node| node.id));
+        (record, catalogue.shard_recovery(shard), catalogue.finished_shard_generation(shard), nodes)
     };
     let reachable = nodes.into_iter().filter(|node| shared.conditions_of(*node).is_some());
     let requests = reachable.map(|node| async move {
         ask(shared, node, shard).await.map(|copy| (node, copy)).ok_or(RecoveryRefusal::NoResponse(node))
     });
     let reports: BTreeMap<_, _> = join_all(requests).await.into_iter().collect::<Result<_, _>>()?;
-    choice::choose(&record, last, &reports)
+    choice::choose(&record, last, finished, &reports)
 }
 
 async fn ask(shared: &Shared, node: NodeId, shard: ShardId) -> Option<CopyReport> {
