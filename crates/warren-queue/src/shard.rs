@@ -27,6 +27,7 @@ mod inherited;
 mod inspect;
 mod invariant;
 mod lifecycle;
+mod lost_positions;
 mod message_keys;
 mod pace;
 mod parking;

@@ -220,6 +220,15 @@ def test_every_kind_of_queue_works_after_a_recovery_and_a_standby_copies_the_sha
         client = open_channel(accident.home)
         for kind, arguments in kinds.items():
             declare_on_every_shard(client, kind, arguments=arguments)
+        declare_on_every_shard(client, "source", arguments={"x-max-priority": 5, "x-history-ttl": 3_600_000})
+        declare_on_every_shard(client, "target")
+        target = f"target-{accident.other_shard}"
+
+        def replay(messages):
+            """The target has receipts for positions of a priority that the surviving copy has never seen."""
+            client.publish_confirmed(1, "", "source-1", *messages, priority=3)
+            client.call(1, "queue.purge", queue="source-1")
+            problems.run(accident.home, ["warren", "history", "replay", "source-1", "--to", target])
 
         def publish(messages):
             for kind in kinds:
@@ -229,6 +238,7 @@ def test_every_kind_of_queue_works_after_a_recovery_and_a_standby_copies_the_sha
         standby.pair(east, west)
         accident.stop_survivor()
         publish(LOST)
+        replay(LOST)
         # The standby is then ahead of the surviving copy.
         standby.wait_for_cut(west)
         reader = open_channel(accident.home)
@@ -243,6 +253,8 @@ def test_every_kind_of_queue_works_after_a_recovery_and_a_standby_copies_the_sha
             assert status == 0 or "has a majority" in output, output
             assert shard != 1 or "streams assign the offsets of their lost messages again" in output
         publish(NEW)
+        replay(NEW)
+        assert client.get_all(1, target) == LOST + NEW
         # These consumers would skip the new messages, which have the offsets of the lost ones.
         reader.expect("basic.cancel", 1)
         native.expect(Key.METADATA_UPDATE)

@@ -97,6 +97,17 @@ impl Lane {
         }
     }
 
+    /// Makes a lane that has never had a message skip the positions up to `last`. Returns whether it did.
+    pub(crate) fn start_after(&mut self, last: Position) -> bool {
+        let is_unused = self.predicted == self.id.start().next();
+        if is_unused {
+            let Self { latest_expiry, latest_loaded_expiry, .. } = *self;
+            *self =
+                Self { latest_expiry, latest_loaded_expiry, ..Self::new(self.id, last.next(), last, last) };
+        }
+        is_unused
+    }
+
     /// The highest position that is applied or has been delivered early.
     pub(crate) fn tail(&self) -> Position {
         before(self.next)

@@ -105,6 +105,7 @@ impl HostLeader {
             let needs_record = self.batcher.needs_record();
             let (mut ops, completions) = self.batcher.take(self.config.record_limits(), exists);
             self.set_acked_rejection_seq(&mut ops);
+            self.skip_lost_positions(&mut ops);
             if self.admission.has_message_keys() {
                 self.apply_message_keys(now, &mut ops);
             }

@@ -24,6 +24,7 @@ mod inspect;
 mod kit;
 mod lifecycle;
 mod locality;
+mod lost_positions;
 mod model;
 mod mqtt_order;
 mod pace;

@@ -504,7 +504,7 @@ impl Harness {
             held,
             resends: Vec::new(),
             early: Vec::new(),
-            generation: warren_types::Generation(0),
+            generation: warren_types::Generation::of(self.config.term),
             recovered_seq: 0,
         };
         self.frame(key, HomeFrame::Attach(attach));
