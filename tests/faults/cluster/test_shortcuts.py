@@ -67,6 +67,21 @@ def test_a_declaration_counts_uncommitted_publishes_and_a_get_finds_them(slow):
     assert other.expect("basic.get-ok", 1).body == b"1"
 
 
+def test_a_declaration_waits_for_a_count_that_needs_a_commit(slow):
+    node, without_syncs = slow
+    client = connect(node)
+    queue = {"queue": "limited", "durable": True, "arguments": {"x-max-length": 5}}
+    client.call(1, "queue.declare", **queue)
+    client.ready(1, "limited")
+    with without_syncs():
+        client.publish(1, "", "limited", b"")
+        client.send(1, "queue.declare", **queue)
+        # This outlasts the time for which it would wait for an unavailable shard.
+        with pytest.raises(TimeoutError):
+            client.recv(timeout_s=2)
+    assert client.expect("queue.declare-ok", 1).message_count == 1
+
+
 def test_an_existing_binding_needs_no_commit(slow):
     node, without_syncs = slow
     client = connect(node)

@@ -33,20 +33,21 @@ def test_what_failed_without_a_majority_does_nothing_later(cluster):
     owner.declare(1, "mine", exclusive=True)
     for node in others:
         node.kill()
-    # That they are there is certain, and soon told; how many messages they hold is not known.
-    passive = open_channel(survivor)
+    declarer = open_channel(survivor)
 
-    def counted():
-        return passive.call(1, "queue.declare", queue="kept", passive=True).message_count
+    def counted(queue):
+        return declarer.declare(1, queue, durable=True).message_count
 
-    # Where the survivor leads it, it counts for as long as its lease lasts.
-    eventually(lambda: counted() == 0, "nobody says how many messages there are", 30)
+    # Where the survivor leads a queue, it counts for as long as its lease lasts.
+    eventually(lambda: counted("kept") == 0, "a declaration succeeds without a count", 30)
+    assert [counted(queue) for queue in ("purged", "got", "kept")] == [0] * 3
     # A connection that ends does not wait for the majority.
     owner.close()
-    purger, getter, publisher = (open_channel(survivor) for _ in range(3))
+    counter, purger, getter, publisher = (open_channel(survivor) for _ in range(4))
+    counter.send(1, "queue.declare", queue="kept", passive=True)
     purger.send(1, "queue.purge", queue="purged")
     getter.send(1, "basic.get", queue="got", no_ack=True)
-    for failing in (purger, getter):
+    for failing in (counter, purger, getter):
         closed = failing.expect("connection.close", 0, timeout_s=60)
         assert closed.reply_code == 541
     for queue in ("purged", "got"):
@@ -83,7 +84,7 @@ def test_a_queue_that_is_declared_again_is_not_auto_deleted_by_a_late_leader(bin
             cluster.node(name).pause()
         consumer.call(1, "basic.cancel", consumer_tag="c")
         declarer.send(1, "queue.declare", **queue)
-        # This outlasts the time for which any other declare waits for a leader.
+        # This outlasts the time for which any other active declare waits for an unavailable shard.
         with pytest.raises(TimeoutError):
             declarer.recv(timeout_s=7)
         for name in paused:

@@ -85,24 +85,7 @@ async fn request_within(
     }
 }
 
-/// Returns a queue's ready message count and consumer count for `queue.declare`. As in RabbitMQ, both are 0
-/// if the leader does not respond within `timeout`, since the queue exists regardless. `request` is an `Info` or a `Declare`.
-///
-/// # Errors
-/// Returns 404 if the queue has been deleted.
-pub(crate) async fn counts(
-    sessions: &Arc<Sessions>,
-    spec: &QueueSpec,
-    request: SessionRequest,
-    timeout: Duration,
-) -> Result<(u64, u32), AmqpError> {
-    match leader_counts(sessions, spec, request, timeout).await {
-        Err(error) if error.code == ReplyCode::InternalError => Ok((0, 0)),
-        counts => counts,
-    }
-}
-
-/// Like [`counts`], but only the leader's response counts.
+/// Returns a queue's ready message count and consumer count. `request` is an `Info` or a `Declare`.
 ///
 /// # Errors
 /// Returns 541 on a timeout, or 404 if the queue has been deleted.

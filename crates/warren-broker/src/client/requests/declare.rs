@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use warren_api::calls::Traffic;
+use warren_api::problems::is_majority_lost;
 use warren_catalogue::{
     Applied, QueueKind, Resource, adopt_equal_max_age, check_new_queue, queue_settings,
     validate_queue_arguments,
@@ -14,21 +15,21 @@ use warren_catalogue::{
 use warren_proto::catalogue::DeclareQueue;
 use warren_proto::session::SessionRequest;
 use warren_types::request::{QueueDeclare, REPLY_QUEUE, Reply, is_reply_queue};
-use warren_types::{AMQPValue, AmqpError, QueueSpec, ReplyCode};
+use warren_types::{AMQPValue, AmqpError, QueueHost, QueueSpec, ReplyCode};
 
 use super::direct_reply;
 use super::performed::{Effect, RequestResult};
 use crate::audit::Actor;
 use crate::client::caller::Caller;
 use crate::context::Broker;
-use crate::session::ask::{LEADER_TIMEOUT, counts, leader_counts, leader_timeout};
+use crate::session::ask::{LEADER_TIMEOUT, leader_counts, leader_timeout};
 
-/// How long a passive declare waits for the leader to report the queue's message count. A new leader may
-/// first have to wait for an unresponsive node to claim its unacknowledged deliveries.
-const PASSIVE_DECLARE_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long an active declare waits for the queue's message count. This is longer than a failover takes, but
-/// short enough not to hold up the client.
+/// How long the declaration of a new queue waits for its leader to start the expiry timer.
+const EXPIRY_START_TIMEOUT: Duration = Duration::from_secs(6);
+/// How long an active declare waits for a host that is unavailable, and a declare with `no_wait` for any host.
 const DECLARE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How often a waiting declare checks whether its queue's host is available.
+const HOST_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a declare waits for a lost node's exclusive queue to be deleted. This is longer than the cluster
 /// keeps such a queue.
 const ORPHAN_DELETION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -73,9 +74,12 @@ async fn passive(caller: &Caller, declare: &QueueDeclare) -> Result<Reply, AmqpE
         after_deliveries: true,
         declarer: None,
     };
-    if let Some(reply) =
-        existing_queue_reply(caller, &spec, request, declare.no_wait, PASSIVE_DECLARE_TIMEOUT).await?
-    {
+    let reply = if declare.no_wait {
+        no_wait_reply(caller, &spec, request).await
+    } else {
+        counts_reply(&spec, leader_counts(&caller.broker.sessions, &spec, request, LEADER_TIMEOUT).await)?
+    };
+    if let Some(reply) = reply {
         return Ok(reply);
     }
     caller.broker.wait_for_deletion(spec.id).await;
@@ -178,7 +182,7 @@ async fn declare_active(
                 after_deliveries: false,
                 declarer: None,
             };
-            let _begins_later = counts(&broker.sessions, &spec, request, PASSIVE_DECLARE_TIMEOUT).await;
+            let _begins_later = leader_counts(&broker.sessions, &spec, request, EXPIRY_START_TIMEOUT).await;
         }
     }
     // The queue is new, or it was deleted again immediately.
@@ -227,9 +231,12 @@ fn expires(broker: &Broker, spec: &QueueSpec) -> bool {
 
 /// Builds the response to an active declare of an existing queue. Returns `None` if the queue is being deleted.
 ///
+/// As in RabbitMQ, the declare of an unavailable queue succeeds without counts, so that its client can still start and use
+/// other queues. An auto-delete queue needs its leader's response. Its last consumer may have left, and a leader that takes
+/// over would then delete the queue under the client that has declared it.
+///
 /// # Errors
-/// Returns 541 if the leader of an auto-delete queue does not respond. Its last consumer may have left, and a leader
-/// that takes over would then delete the queue under the client that has declared it.
+/// Returns 541 if the leader does not respond in time.
 async fn redeclare(
     caller: &Caller,
     spec: &Arc<QueueSpec>,
@@ -242,27 +249,56 @@ async fn redeclare(
     let connection = spec.auto_delete.then(|| Actor::for_history(Arc::clone(&caller.user)).connection);
     let declarer = connection.flatten().map(|connection| Arc::clone(&connection.name));
     let request = SessionRequest::Declare { queue: spec.id, uses: true, after_deliveries, declarer };
-    if !spec.auto_delete {
-        return existing_queue_reply(caller, spec, request, no_wait, DECLARE_TIMEOUT).await;
+    if no_wait && !spec.auto_delete {
+        return Ok(no_wait_reply(caller, spec, request).await);
     }
-    counts_reply(spec, leader_counts(&caller.broker.sessions, spec, request, LEADER_TIMEOUT).await)
+    tokio::select! {
+        biased;
+        counts = leader_counts(&caller.broker.sessions, spec, request, LEADER_TIMEOUT) => counts_reply(spec, counts),
+        () = wait_for_outage(&caller.broker, spec.host), if !spec.auto_delete => {
+            Ok(Some(empty_queue_reply(spec.name.to_string())))
+        }
+    }
 }
 
-/// Builds the response for an existing queue. Returns `None` if the queue is being deleted. A request that
-/// uses the queue restarts its expiry timer even with `no_wait`, because applications redeclare their delay queue
-/// before each publish.
-async fn existing_queue_reply(
-    caller: &Caller,
-    spec: &Arc<QueueSpec>,
-    request: SessionRequest,
-    no_wait: bool,
-    timeout: Duration,
-) -> Result<Option<Reply>, AmqpError> {
-    let uses = matches!(request, SessionRequest::Declare { uses: true, .. });
-    if no_wait && !(uses && expires(&caller.broker, spec)) {
-        return Ok(Some(empty_queue_reply(spec.name.to_string())));
+/// Waits until a host has been unavailable for [`DECLARE_TIMEOUT`]. Cancel safe.
+async fn wait_for_outage(broker: &Broker, host: QueueHost) {
+    let mut available_at = Instant::now();
+    while available_at.elapsed() < DECLARE_TIMEOUT {
+        tokio::time::sleep(HOST_POLL_INTERVAL).await;
+        if is_available(broker, host) {
+            available_at = Instant::now();
+        }
     }
-    counts_reply(spec, counts(&caller.broker.sessions, spec, request, timeout).await)
+}
+
+/// Whether a host can respond, at the latest after an election. An alarm may hold up the publishes that a count waits for.
+fn is_available(broker: &Broker, host: QueueHost) -> bool {
+    let is_running = match host {
+        QueueHost::Node(node, _) => broker.is_reachable(node),
+        QueueHost::Shard(shard) => {
+            let replicas = broker.catalogue().read().shard(shard).map(|shard| shard.replicas.clone());
+            let replicas = replicas.unwrap_or_default();
+            let running = replicas.iter().filter(|node| {
+                broker.is_reachable(**node) && !broker.raft().halted_shards(**node).contains(&shard)
+            });
+            !is_majority_lost(running.count(), replicas.len())
+        }
+    };
+    is_running && !broker.alarms.blocks(host)
+}
+
+/// Builds the response to a declare with `no_wait`, whose counts no client sees. Returns `None` if the queue is being
+/// deleted. A request that uses the queue still restarts its expiry timer, because applications redeclare their delay
+/// queue before each publish.
+async fn no_wait_reply(caller: &Caller, spec: &QueueSpec, request: SessionRequest) -> Option<Reply> {
+    if matches!(request, SessionRequest::Declare { uses: true, .. }) && expires(&caller.broker, spec) {
+        let counts = leader_counts(&caller.broker.sessions, spec, request, DECLARE_TIMEOUT).await;
+        if counts.is_err_and(|error| error.code == ReplyCode::NotFound) {
+            return None;
+        }
+    }
+    Some(empty_queue_reply(spec.name.to_string()))
 }
 
 fn counts_reply(spec: &QueueSpec, counts: Result<(u64, u32), AmqpError>) -> Result<Option<Reply>, AmqpError> {

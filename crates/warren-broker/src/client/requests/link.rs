@@ -1,7 +1,6 @@
 //! The requests with which links attach, and those of the AMQP 1.0 management node.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use warren_catalogue::{QueueKind, no_queue};
 use warren_proto::session::SessionRequest;
@@ -13,10 +12,7 @@ use super::performed::RequestResult;
 use super::{consume, declare, exchange};
 use crate::client::authorize::check_publishable;
 use crate::client::caller::Caller;
-use crate::session::ask::counts;
-
-/// How long a description waits for the queue's leader to report its counts.
-const COUNTS_TIMEOUT: Duration = Duration::from_secs(6);
+use crate::session::ask::{LEADER_TIMEOUT, leader_counts};
 
 /// Performs an authorized request. `generated_name` is the name of a temporary queue.
 pub(super) async fn perform(
@@ -88,7 +84,7 @@ fn temporary_queue() -> QueueDeclare {
 async fn describe(caller: &Caller, name: &str) -> Result<Reply, AmqpError> {
     let (broker, spec) = (&caller.broker, find_queue(caller, name).await?);
     let request = SessionRequest::Info { queue: spec.id, uses: false, after_deaths: false };
-    let (messages, consumers) = counts(&broker.sessions, &spec, request, COUNTS_TIMEOUT).await?;
+    let (messages, consumers) = leader_counts(&broker.sessions, &spec, request, LEADER_TIMEOUT).await?;
     let leader = match spec.host {
         QueueHost::Node(node, _) => Some(node),
         QueueHost::Shard(shard) => broker.leader_of(shard.into()),
