@@ -88,10 +88,10 @@ pub use kinds::{
 };
 pub use names::{
     check_exchange_deletable, check_exchange_name, check_not_default_exchange, check_queue_name,
-    history_exchange, holding_exchange, is_hidden, is_internal, no_exchange, no_queue,
+    history_exchange, holding_exchange, is_hidden, is_internal, no_exchange, no_queue, owning_exchange,
 };
 pub use new_shards::SHARD_COUNT_MAX;
-pub use password::{AuthError, hash_password};
+pub use password::{AuthError, hash_password, is_default_password};
 pub use policy::{EffectivePolicy, PolicyScope, SkipCause, SkippedPolicy, check_policy};
 pub use policy_reach::has_legacy_reach;
 pub use restore::{HELD_LINKS, PAIRED_NAMES, RECOVERED_VHOST, RESTORED_AS, UndeclaredQueue};

@@ -66,7 +66,8 @@ pub fn holding_exchange(queue: &str) -> Option<&str> {
 }
 
 /// The name of the exchange that a history queue or a holding queue belongs to.
-pub(crate) fn owning_exchange(queue: &str) -> Option<&str> {
+#[must_use]
+pub fn owning_exchange(queue: &str) -> Option<&str> {
     history_exchange(queue).or_else(|| holding_exchange(queue))
 }
 

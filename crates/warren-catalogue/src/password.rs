@@ -40,6 +40,12 @@ pub fn hash_password(salt: [u8; 4], password: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
+/// Returns whether `hash` is a hash of `guest`, the well-known password of a new broker's user.
+#[must_use]
+pub fn is_default_password(hash: &str) -> bool {
+    verify(hash, b"guest") == Some(true)
+}
+
 fn digest(salt: [u8; 4], password: &[u8]) -> [u8; 32] {
     Sha256::new().chain_update(salt).chain_update(password).finalize().into()
 }

@@ -17,12 +17,12 @@ from .moving import Consumer, Publisher
 QUEUES = 8
 
 
-def migrate(side, binary, *arguments, ok=True):
+def migrate(side, binary, *arguments, ok=True, user="guest:guest"):
     node = side.cluster.running()[0]
     environment = {
         **os.environ,
         "WARREN_NODE": f"http://127.0.0.1:{node.http_port}",
-        "WARREN_USER": "guest:guest",
+        "WARREN_USER": user,
     }
     done = subprocess.run(
         [binary, "migrate", *arguments],
@@ -259,6 +259,50 @@ def test_imported_administrators_are_named_and_stay_deleted(binary, old, new, na
     assert new.http("DELETE", "/users/deploy")[0] == 204
     migrate(new, binary, "sync")
     assert new.http("GET", "/users/deploy")[0] == 404
+
+
+def put_user(side, user, password, tags=""):
+    assert side.http("PUT", f"/users/{user}", {"password": password, "tags": tags})[0] in (201, 204)
+
+
+def login_of(side, user, **options):
+    found = side.http("GET", f"/users/{user}", **options)[1]
+    return found["password_hash"], found["tags"]
+
+
+@pytest.mark.parametrize("old", ["warren"], indirect=True)
+def test_only_force_replaces_a_user_that_was_created_or_changed_here(binary, old, new, name):
+    old.declare(name)
+    users = ["both", "rotated", "untouched"]
+    for user in users:
+        put_user(old, user, "leaked", "administrator")
+    put_user(new, "both", "strong")
+    kept = [login_of(new, "both")]
+    for command in ("plan", "start"):
+        assert "may differ on the old broker: both." in migrate(new, binary, command, *place(old))
+    put_user(new, "rotated", "strong")
+    kept.append(login_of(new, "rotated"))
+    for user in users:
+        put_user(old, user, "leaked again", "monitoring")
+    assert "may differ on the old broker: both, rotated." in migrate(new, binary, "sync")
+    assert [login_of(new, user) for user in users] == [*kept, login_of(old, "untouched")]
+    assert migrate(new, binary, "sync") == "There are no new definitions.\n"
+    assert "password and tags: both, rotated." in migrate(new, binary, "sync", "--force")
+    assert [login_of(new, user) for user in users] == [login_of(old, user) for user in users]
+
+
+@pytest.mark.parametrize("old", ["warren"], indirect=True)
+def test_only_force_imports_guest_with_its_default_password(binary, old, new, name):
+    old.declare(name)
+    put_user(new, "admin", "strong", "administrator")
+    admin = {"user": "admin:strong"}
+    assert new.http("DELETE", "/users/guest", **admin)[0] == 204
+    assert "default password: guest." in migrate(new, binary, "start", *place(old), **admin)
+    put_user(old, "guest", "guest", "administrator, monitoring")
+    migrate(new, binary, "sync", **admin)
+    assert new.http("GET", "/users/guest", **admin)[0] == 404
+    migrate(new, binary, "sync", "--force", **admin)
+    assert new.http("GET", "/permissions/%2F/guest")[0] == 200
 
 
 @pytest.mark.parametrize("old", ["warren"], indirect=True)

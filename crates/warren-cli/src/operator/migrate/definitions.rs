@@ -61,6 +61,15 @@ impl Definition {
             && (was_skipped || imported.contains(&fingerprint(self.kind, &earlier)))
     }
 
+    /// Returns the user that this definition declares, or gives permissions to.
+    pub(super) fn user(&self) -> Option<&str> {
+        match self.kind {
+            "users" => Some(text(&self.object, "name")),
+            "permissions" | "topic_permissions" => Some(text(&self.object, "user")),
+            _ => None,
+        }
+    }
+
     /// Returns the queue that this definition declares, if any.
     pub(super) fn queue(&self) -> Option<QueueName> {
         (self.kind == "queues").then(|| QueueName::of(&self.object, "name"))

@@ -21,6 +21,7 @@ mod status;
 mod streams;
 mod sync;
 mod text;
+mod users;
 
 use clap::{Args, Subcommand};
 use warren_api::UpdateMigrationRequest;

@@ -19,6 +19,10 @@ pub(crate) struct Options {
     /// Continue although a hash exchange may route keys to other queues than on the old broker.
     #[arg(long)]
     pub(super) accept_key_moves: bool,
+    /// Also import the users that exist here, which replaces their passwords and tags, and `guest` with its default
+    /// password.
+    #[arg(long)]
+    pub(super) force: bool,
     /// File with the output of `rabbitmq-diagnostics consistent_hash_exchange_ring_state --formatter json` for each
     /// consistent hash exchange.
     #[arg(long, value_name = "FILE")]

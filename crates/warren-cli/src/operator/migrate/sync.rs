@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use warren_api::migrate::Mode;
 use warren_api::{StartMigrationRequest, UpdateMigrationRequest};
 
@@ -18,8 +18,8 @@ use super::queue::{self, QueueName};
 use super::retained::Topics;
 use super::settings::{Checks, DROPS_REMEDY};
 use super::state::{MIGRATION_PATH, State, format_stalled_link, is_running, no_migration, update};
-use super::streams;
 use super::text::{bullet_list, join_names, text};
+use super::{streams, users};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, WriteMethod};
 use crate::operator::print_stdout;
@@ -47,7 +47,8 @@ pub(super) fn start(api: &Api, uri: &str, http: Option<&str>, options: &Options)
     let marks = preexisting
         .iter()
         .map(|queue| queue.name.preexisting_fingerprint())
-        .chain([KEEPS_MIRRORING_KEYS.to_owned()]);
+        .chain([KEEPS_MIRRORING_KEYS.to_owned()])
+        .chain(plan.user_fingerprints);
     let linking = || {
         record(api, others.iter().map(Definition::fingerprint).chain(marks).chain(plan.accepted).collect())?;
         if plan.uses_deduplication_plugin {
@@ -181,7 +182,7 @@ pub(super) fn import_changes(
         streams::set_options(api, stream_options)?;
     }
     let streams: BTreeSet<QueueName> = all.iter().filter_map(Definition::stream).collect();
-    let has_imported = import_definitions(api, state, progress, all, &streams)?;
+    let has_imported = import_definitions(api, state, progress, all, &streams, options.force)?;
     let has_linked = streams::link(api, &state.old, &streams, &state.links)?;
     if has_linked {
         print_stdout("Updated the streams' links with the old broker's stored offsets and sequences.\n");
@@ -196,6 +197,7 @@ fn import_definitions(
     progress: &Progress,
     all: Vec<Definition>,
     streams: &BTreeSet<QueueName>,
+    is_forced: bool,
 ) -> Result<bool, Failure> {
     let queues = all.iter().filter_map(Definition::queue);
     let unlinked: BTreeSet<QueueName> = queues.filter(|queue| !state.links.contains_key(queue)).collect();
@@ -203,25 +205,31 @@ fn import_definitions(
     let local_vhosts = api.get("/api/vhosts")?;
     let local_vhosts =
         local_vhosts.as_array().into_iter().flatten().map(|vhost| text(vhost, "name")).collect();
-    let mut new = definitions_to_import(all, &state.imported, &local_vhosts, &unlinked, &deleted);
+    let local_users: Vec<Value> = api.get_as("/api/users")?;
+    let unchanged = users::unchanged(&local_users, &state.imported);
+    let is_repeated =
+        |one: &Definition| is_forced && one.user().is_some_and(|user| !unchanged.contains(user));
+    let mut new =
+        definitions_to_import(all, &state.imported, &local_vhosts, &unlinked, &deleted, is_repeated);
+    let selection = users::select(&mut new, &local_users, &state.imported, is_forced);
+    print_warnings(&selection.warnings);
+    // If earlier imports were not recorded, recording only this one would make all other definitions look new.
+    let remember = |fingerprints| if state.imported.is_empty() { Ok(()) } else { record(api, fingerprints) };
     // A binding to a queue that was deleted here cannot be imported.
     let local = queue::list(api, state.old.vhost.as_deref())?.into_iter().map(|queue| queue.name);
     let bindable: BTreeSet<QueueName> = local.chain(new.iter().filter_map(Definition::queue)).collect();
     new.retain(|definition| definition.bound_queue().is_none_or(|queue| bindable.contains(&queue)));
+    let fingerprints = new.iter().map(Definition::fingerprint).chain(selection.fingerprints).collect();
     if new.is_empty() {
-        return Ok(false);
+        return remember(fingerprints).map(|()| false);
     }
-    let (count, fingerprints) = (new.len(), new.iter().map(Definition::fingerprint).collect());
+    let count = new.len();
     let (topology, others) = split(new);
     let unlinked = Vec::from_iter(unlinked);
     import(api, &others)?;
     link(api, &Vec::from_iter(unlinked.iter().filter(|queue| !streams.contains(queue)).cloned()))?;
     import(api, &topology)?;
-    // If earlier imports were not recorded, recording only this one would make all other definitions look
-    // new.
-    if !state.imported.is_empty() {
-        record(api, fingerprints)?;
-    }
+    remember(fingerprints)?;
     print_stdout(&format!("Imported {count} definitions from the old broker.\n"));
     print_queue_list("Linked new queues", &unlinked);
     print_queue_list(
@@ -241,13 +249,14 @@ fn print_queue_list(what: &str, queues: &[QueueName]) {
 ///
 /// An object is not imported twice, because the operator or a client may have changed or deleted it on this
 /// cluster since. The exception is a virtual host that was deleted here but has queues on the old broker,
-/// because their messages cannot move without it.
+/// because their messages cannot move without it. `is_repeated` selects further exceptions.
 fn definitions_to_import(
     mut all: Vec<Definition>,
     imported: &BTreeSet<String>,
     local_vhosts: &BTreeSet<&str>,
     unlinked: &BTreeSet<QueueName>,
     deleted: &BTreeSet<QueueName>,
+    is_repeated: impl Fn(&Definition) -> bool,
 ) -> Vec<Definition> {
     let vhosts: BTreeSet<&str> = unlinked.iter().chain(deleted).map(|queue| queue.vhost.as_str()).collect();
     all.retain(|definition| {
@@ -260,6 +269,7 @@ fn definitions_to_import(
             !definition.is_in(imported)
         };
         is_new
+            || is_repeated(definition)
             || (has_unlinked_queues && !local_vhosts.contains(vhost))
             || definition.queue().is_some_and(|queue| unlinked.contains(&queue) || deleted.contains(&queue))
             || definition.bound_queue().is_some_and(|queue| unlinked.contains(&queue))
@@ -318,7 +328,7 @@ mod tests {
         let vhosts = BTreeSet::from(["/"]);
         let new = |imported| {
             let all = select(&now, None).definitions;
-            document(&definitions_to_import(all, imported, &vhosts, &set("c"), &set("a")))
+            document(&definitions_to_import(all, imported, &vhosts, &set("c"), &set("a"), |_| false))
         };
         let queues = json!([queue("a"), queue("c")]);
         assert_eq!(

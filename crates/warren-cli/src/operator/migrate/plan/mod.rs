@@ -16,8 +16,8 @@ use super::queue::{self, Queue, QueueName, Role};
 use super::retained::Topics;
 use super::settings::{Checks, DROPS_REMEDY};
 use super::state::MIGRATION_PATH;
-use super::streams;
 use super::text::{bullet_list, flag, items, push_finding, text};
+use super::{streams, users};
 use crate::escape::escaped;
 use crate::operator::api::{Api, Failure, WriteMethod};
 use crate::operator::{Connection, Output, print_json, print_stdout};
@@ -68,6 +68,8 @@ pub(super) struct Plan {
     pub(super) retained: Topics,
     /// The fingerprints that record the drops and conversions that the operator has accepted.
     pub(super) accepted: Vec<String>,
+    /// The fingerprints that record which users are imported.
+    pub(super) user_fingerprints: Vec<String>,
     /// The differences that `start` prints too, because they affect messages or access.
     pub(super) warnings: Vec<String>,
     pub(super) uses_deduplication_plugin: bool,
@@ -120,6 +122,10 @@ impl Plan {
             deprecated_features: old.list("/api/deprecated-features").unwrap_or_default(),
         };
         let mut plan = Self::of(&inventory, old.vhost.as_deref(), &old.user);
+        let local_users: Vec<Value> = api.get_as("/api/users")?;
+        let selection = users::select(&mut plan.definitions, &local_users, &BTreeSet::new(), options.force);
+        plan.user_fingerprints = selection.fingerprints;
+        plan.warnings.extend(selection.warnings);
         plan.stream_options = options.streams.resolve(old, &MigrationStreamOptions::default())?;
         plan.differences.extend(streams::limitations(
             old,
@@ -158,10 +164,8 @@ impl Plan {
         }
         plan.retained = Topics::find(old, &options.retained, &[])?;
         plan.check_hash_exchanges(api, &inventory, options)?;
-        let local_users = api.get("/api/users")?;
         plan.check_administrators(&local_users);
         plan.differences.extend(plan.warnings.clone());
-        plan.check_users(&local_users);
         let local = queue::list(api, old.vhost.as_deref())?;
         let occupied = names(&local, |queue| queue.has_messages() && plan.queues.contains(&queue.name));
         push_finding(
@@ -355,25 +359,9 @@ impl Plan {
         }
     }
 
-    /// Lists the users that the import overwrites. They may include the user who runs the commands.
-    fn check_users(&mut self, local_users: &Value) {
-        let local: BTreeSet<&str> =
-            local_users.as_array().into_iter().flatten().map(|user| text(user, "name")).collect();
-        let names = self.definitions_of_kind("users").map(|user| text(user, "name"));
-        // Nearly every broker has `guest`, with the same password.
-        let shared: Vec<String> =
-            names.filter(|name| *name != "guest" && local.contains(name)).map(str::to_owned).collect();
-        push_finding(
-            &mut self.differences,
-            "Users that exist here get the old broker's password and tags",
-            &shared,
-            "Run the commands as another administrator, or without `--user` on a node's machine.",
-        );
-    }
-
     /// Lists the users that the import makes administrators of this cluster.
-    fn check_administrators(&mut self, local_users: &Value) {
-        let existing = administrators(local_users.as_array().into_iter().flatten());
+    fn check_administrators(&mut self, local_users: &[Value]) {
+        let existing = administrators(local_users.iter());
         let imported = administrators(self.definitions_of_kind("users"));
         let mut added: Vec<String> = imported.difference(&existing).cloned().collect();
         // A long list is truncated, and `guest` usually has its default password.
@@ -541,12 +529,9 @@ fn names(queues: &[Queue], is_wanted: impl Fn(&Queue) -> bool) -> Vec<&QueueName
     queues.iter().filter(|queue| is_wanted(queue)).map(|queue| &queue.name).collect()
 }
 
-/// Returns the names of the users that have the `administrator` tag. RabbitMQ 3.8 joins the tags with commas.
+/// Returns the names of the users that have the `administrator` tag.
 fn administrators<'a>(users: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
-    let is_administrator = |user: &&Value| {
-        let listed = items(user, "tags").iter().filter_map(Value::as_str);
-        listed.chain(text(user, "tags").split(',')).any(|tag| tag.trim() == "administrator")
-    };
+    let is_administrator = |user: &&Value| users::tags(user).contains("administrator");
     users.filter(is_administrator).map(|user| text(user, "name").to_owned()).collect()
 }
 

@@ -88,15 +88,12 @@ fn amqp10_clients_are_warned_about_addresses_unless_the_old_broker_denies_versio
 }
 
 #[test]
-fn the_deduplication_plugin_and_overwritten_users_are_detected() {
+fn the_deduplication_plugin_is_detected() {
     let inventory = Inventory {
-        definitions: json!({ "users": [{ "name": "admin" }, { "name": "app" }, { "name": "guest" }] }),
         nodes: vec![json!({ "enabled_plugins": ["rabbitmq_message_deduplication"] })],
         ..Inventory::default()
     };
-    let mut plan = Plan::of(&inventory, None, "u");
-    plan.check_users(&json!([{ "name": "admin" }, { "name": "guest" }]));
-    assert!(plan.uses_deduplication_plugin && plan.describe().contains("password and tags: admin."));
+    assert!(Plan::of(&inventory, None, "u").uses_deduplication_plugin);
     assert!(!Plan::of(&Inventory::default(), None, "u").uses_deduplication_plugin);
 }
 
@@ -110,9 +107,12 @@ fn new_administrators_are_listed_with_guest_first() {
     ]);
     let inventory = Inventory { definitions: json!({ "users": users }), ..Inventory::default() };
     let mut plan = Plan::of(&inventory, None, "u");
-    plan.check_administrators(&users);
+    plan.check_administrators(users.as_array().unwrap());
     assert!(plan.warnings.is_empty(), "{:?}", plan.warnings);
-    plan.check_administrators(&json!([{ "name": "admin", "tags": ["administrator"] }, { "name": "deploy" }]));
+    plan.check_administrators(&[
+        json!({ "name": "admin", "tags": ["administrator"] }),
+        json!({ "name": "deploy" }),
+    ]);
     assert!(plan.warnings.concat().contains("passwords: guest, deploy."), "{:?}", plan.warnings);
 }
 
