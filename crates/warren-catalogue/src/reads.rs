@@ -227,6 +227,13 @@ impl Catalogue {
         queue.filter(|queue| crate::history_exchange(&queue.name).is_some())
     }
 
+    /// The holding queue of an `x-delayed-message` exchange.
+    #[must_use]
+    pub fn holding_queue(&self, vhost: &str, exchange: &str) -> Option<&Arc<QueueSpec>> {
+        let queue = self.vhosts.get(vhost)?.exchanges.get(exchange)?.own_queue.as_ref();
+        queue.filter(|queue| crate::holding_exchange(&queue.name).is_some())
+    }
+
     /// The exchanges of a virtual host, ordered by name, so the default exchange is first.
     pub fn exchanges(&self, vhost: &str) -> impl Iterator<Item = &ExchangeRecord> {
         self.vhosts

@@ -1,7 +1,8 @@
-"""A plan reports the messages that a delayed-message exchange holds."""
+"""A plan reports the messages that a delayed-message or recent history exchange holds."""
 
 import pytest
 from kit.http import http
+from kit.wait import eventually
 
 from .definitions import Place, binding, exchange, queue
 
@@ -72,4 +73,16 @@ def test_pruning_them_needs_force(place, before, after):
 def test_an_empty_exchange_is_pruned_without_force(place):
     place("apply", {"exchanges": [LATER]})
     place.converge({"exchanges": []}, "--prune")
+    assert place.names("exchanges") == set()
+
+
+def test_a_plan_reports_a_recent_history(place):
+    place("apply", {"exchanges": [exchange("news", "x-recent-history", x_recent_history_length=2)]})
+    place.client.publish_confirmed(1, "news", "", b"a", b"b", b"c")
+    loss = f"exchange 'news' in vhost '{place.vhost}': the deletion removes 2 recent messages"
+    eventually(lambda: loss in preview(place, "/exchanges/{}/news")["losses"], "the plan counts them")
+    assert "this removes 2 recent messages from exchanges" in preview(place, "/vhosts/{}")["losses"]
+    done = place("apply", {"exchanges": []}, "--prune", status=1)
+    assert loss in done.out + done.err
+    place("apply", {"exchanges": []}, "--prune --force")
     assert place.names("exchanges") == set()

@@ -27,7 +27,8 @@ pub use warren_api::calls::{Attempt, NodeStatus, ProcessStats, ReplicaLag};
 pub use warren_catalogue::is_stream;
 pub use warren_catalogue::{Alteration, OLD_DECLARATIONS_MAX};
 pub use warren_catalogue::{
-    Pattern, PolicyScope, RESTORED_AS, SHARD_COUNT_MAX, desired_arguments, hash_password, holding_exchange,
+    Pattern, PolicyScope, RESTORED_AS, SHARD_COUNT_MAX, desired_arguments, hash_password,
+    is_default_password, owning_exchange,
 };
 pub use warren_message::to_table as properties_table;
 pub use warren_proto::catalogue::{AlterQueue, OldDeclaration, Subject};

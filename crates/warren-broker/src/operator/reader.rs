@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use warren_api::problems::is_majority_lost;
 use warren_catalogue::mqtt_sessions::{ABANDONED_AFTER_MS, OfflineSession};
-use warren_catalogue::{holding_exchange, is_hidden};
+use warren_catalogue::{history_exchange, holding_exchange, is_hidden};
 use warren_proto::catalogue::{BindingRecord, Destination};
 use warren_types::{FieldTable, QueueHost, QueueId, QueueSettings, QueueSpec};
 
@@ -119,6 +119,11 @@ impl CatalogueReader {
     /// Lists the hidden queues in which the delayed-message exchanges of a virtual host hold messages.
     pub fn holding_specs(&self, vhost: &str) -> Vec<Arc<QueueSpec>> {
         self.queues_named(Some(vhost), |name| holding_exchange(name).is_some())
+    }
+
+    /// Lists the hidden queues in which the recent history exchanges of a virtual host keep messages.
+    pub fn recent_history_specs(&self, vhost: &str) -> Vec<Arc<QueueSpec>> {
+        self.queues_named(Some(vhost), |name| history_exchange(name).is_some())
     }
 
     /// Describes a queue's placement and policies, together with `counts`.

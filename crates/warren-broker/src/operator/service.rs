@@ -19,7 +19,7 @@ use super::admin::{
 use super::calls::call;
 use super::{Operator, admin, clients, cluster, membership};
 use crate::audit::Audit;
-use crate::client::requests::delete::{delete_queue, delete_queue_with};
+use crate::client::requests::delete::{close_holding_queue, delete_queue, delete_queue_with};
 use crate::client::requests::recent_history;
 use crate::client::requests::stream;
 use crate::cluster::requests::NODE_TIMEOUT;
@@ -462,6 +462,22 @@ impl Operator {
     pub async fn delete_exchange(&self, vhost: &str, name: &str, if_unused: bool) -> Result<(), AdminError> {
         let command = Command::DeleteExchange { vhost: vhost.to_owned(), name: name.to_owned(), if_unused };
         self.change(command).await.map(drop)
+    }
+
+    /// Deletes an exchange that a set of definitions lacks, unless it has bindings. If `is_conditional`, it must not
+    /// hold delayed messages either.
+    pub fn prune_exchange<'a>(
+        &'a self,
+        vhost: &'a str,
+        name: &'a str,
+        is_conditional: bool,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            if is_conditional {
+                close_holding_queue(&self.broker, vhost, name).await?;
+            }
+            self.delete_exchange(vhost, name, true).await
+        })
     }
 
     /// Creates a binding, and returns whether it is new.

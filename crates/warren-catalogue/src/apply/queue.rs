@@ -8,7 +8,7 @@ use warren_types::{AmqpError, ExclusiveOwner, QueueHost, QueueId, QueueSpec, Rep
 use super::Effect;
 use super::cluster::not_a_member;
 use crate::arguments::validate_queue_arguments;
-use crate::names::{amqp_error, check_name, no_vhost};
+use crate::names::{amqp_error, check_name, holding_exchange, no_vhost};
 use crate::state::Catalogue;
 
 impl Catalogue {
@@ -85,8 +85,18 @@ impl Catalogue {
         if let Some(deletion) = deletion {
             self.keep_deleted(queue, deletion);
         }
-        let mut effect = Effect::unchanged();
+        let (mut effect, spec) = (Effect::unchanged(), self.queue_by_id(queue).cloned());
         self.drop_queues([queue], &mut effect);
+        // A leader deletes a holding queue only to complete the conditional deletion of its exchange. If a client has
+        // bound the exchange since, it stays, and needs a new queue.
+        if let Some(spec) = spec
+            && let Some(exchange) = holding_exchange(&spec.name)
+        {
+            match self.delete_exchange(&spec.vhost, exchange, true) {
+                Ok(_) => effect.touch(&spec.vhost),
+                Err(_) => self.add_holding_queues(&mut effect),
+            }
+        }
         effect
     }
 

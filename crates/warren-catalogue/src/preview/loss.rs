@@ -49,7 +49,8 @@ impl Preview {
         let groups = self.changes.iter();
         let groups = groups
             .filter(|group| group.change.risks.iter().any(|risk| !matches!(risk, Risk::History { .. })));
-        let queues = groups.flat_map(|group| &group.queues).chain(&self.deleted_holding_queues);
+        let of_exchanges = self.deleted_holding_queues.iter().chain(&self.deleted_history_queues);
+        let queues = groups.flat_map(|group| &group.queues).chain(of_exchanges);
         queues.map(|queue| (queue.host, queue.id)).collect()
     }
 
@@ -83,7 +84,11 @@ impl Preview {
         let empty = Counts::default();
         let mut losses = BTreeMap::<(&Arc<str>, Risk, bool), (Vec<Arc<QueueSpec>>, u64)>::new();
         let groups = self.changes.iter().map(|group| (&group.queues, group.change.risks.as_slice()));
-        for (queues, risks) in groups.chain([(&self.deleted_holding_queues, &[Risk::ExchangeDeletion][..])]) {
+        let of_exchanges = [
+            (&self.deleted_holding_queues, &[Risk::ExchangeDeletion][..]),
+            (&self.deleted_history_queues, &[Risk::RecentHistoryDeletion][..]),
+        ];
+        for (queues, risks) in groups.chain(of_exchanges) {
             for queue in queues {
                 let counts =
                     hosts.contains(&queue.host).then(|| counts.get(&queue.id).copied().unwrap_or(&empty));
@@ -119,7 +124,7 @@ fn removed(
     // Messages that wait for a retry count towards a length limit.
     let length = |counts: &Counts| counts.ready.saturating_add(counts.detail.retrying);
     match risk {
-        Risk::Deletion { .. } => counts.map(total),
+        Risk::Deletion { .. } | Risk::RecentHistoryDeletion => counts.map(total),
         // Without counts, `Deletion` already reports an unknown loss.
         Risk::ParkedDeletion => Some(counts.map_or(0, |counts| counts.detail.parked.total().messages)),
         // A message that is due stays as a dead letter until its destinations have stored it.

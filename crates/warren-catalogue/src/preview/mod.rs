@@ -22,7 +22,7 @@ pub use self::change::{Change, PolicyChange, SettingChange};
 pub use self::federation::{FederationEnd, LostFederation};
 pub use self::loss::{Backlogs, Loss, expired_entries_request};
 pub use self::risk::Risk;
-use crate::names::holding_exchange;
+use crate::names::{history_exchange, holding_exchange};
 use crate::policy::{SkipCause, SkippedPolicy};
 use crate::setting_values::NodeDefaults;
 use crate::state::Catalogue;
@@ -40,6 +40,8 @@ pub struct Preview {
     pub lost_federations: Vec<LostFederation>,
     /// The hidden queues that are deleted with their delayed-message exchanges.
     pub deleted_holding_queues: Vec<Arc<QueueSpec>>,
+    /// The hidden queues that are deleted with their recent history exchanges.
+    pub deleted_history_queues: Vec<Arc<QueueSpec>>,
 }
 
 /// Queues of one virtual host that change in the same way.
@@ -75,7 +77,8 @@ impl Preview {
         let mut preview = Self {
             lost_alternates: alternates::lost_alternates(before, after),
             lost_federations: federation::lost_federations(before, after),
-            deleted_holding_queues: deleted_holding_queues(before, after),
+            deleted_holding_queues: deleted_own_queues(before, after, holding_exchange),
+            deleted_history_queues: deleted_own_queues(before, after, history_exchange),
             ..Self::default()
         };
         for candidates in Candidates::by_vhost(before, after) {
@@ -148,11 +151,16 @@ impl Preview {
     }
 }
 
-fn deleted_holding_queues(before: &Catalogue, after: &Catalogue) -> Vec<Arc<QueueSpec>> {
+/// Returns the deleted queues of exchanges. `owner` recognizes the names of one kind.
+fn deleted_own_queues(
+    before: &Catalogue,
+    after: &Catalogue,
+    owner: fn(&str) -> Option<&str>,
+) -> Vec<Arc<QueueSpec>> {
     let exchanges = before.vhosts.values().flat_map(|vhost| vhost.exchanges.values());
     let own_queues = exchanges.filter_map(|exchange| exchange.own_queue.as_ref());
-    let holding = own_queues.filter(|queue| holding_exchange(&queue.name).is_some());
-    holding.filter(|queue| after.queue_by_id(queue.id).is_none()).cloned().collect()
+    let of_kind = own_queues.filter(|queue| owner(&queue.name).is_some());
+    of_kind.filter(|queue| after.queue_by_id(queue.id).is_none()).cloned().collect()
 }
 
 fn by_name(mut queues: Vec<Arc<QueueSpec>>) -> Vec<Arc<QueueSpec>> {

@@ -20,6 +20,8 @@ pub enum Risk {
     ParkedDeletion,
     /// The holding queue of a delayed-message exchange is deleted with the exchange.
     ExchangeDeletion,
+    /// The history queue of a recent history exchange is deleted with the exchange.
+    RecentHistoryDeletion,
     /// The queue drops its oldest messages down to these limits.
     Length {
         /// The new `max-length`.

@@ -106,3 +106,19 @@ fn a_holding_queue_starts_with_the_log_format_and_ends_with_its_exchange() {
         Command::DeleteExchange { vhost: "/".to_owned(), name: "later".to_owned(), if_unused: false };
     assert_eq!(apply(&mut catalogue, delete).deleted_queues.len(), 1);
 }
+
+#[test]
+fn the_deletion_of_a_holding_queue_takes_its_exchange_unless_that_is_bound() {
+    let mut catalogue = world_at(12);
+    apply(&mut catalogue, declare(delayed(table([("x-delayed-type", text("direct"))]))));
+    declared(&mut catalogue, queue("q"));
+    let holding = |catalogue: &Catalogue| catalogue.holding_queue("/", "later").unwrap().id;
+    let first = holding(&catalogue);
+    apply(&mut catalogue, Command::Bind(to_queue("later", "q", "k")));
+    apply(&mut catalogue, Command::DeleteQueue { queue: first, deletion: None });
+    let second = holding(&catalogue);
+    assert_ne!(first, second);
+    apply(&mut catalogue, Command::Unbind(to_queue("later", "q", "k")));
+    apply(&mut catalogue, Command::DeleteQueue { queue: second, deletion: None });
+    assert!(catalogue.exchange("/", "later").is_none());
+}

@@ -158,3 +158,22 @@ async fn all_errors_in_definitions_are_reported_together() {
     }
     assert_eq!(node.state().await, before);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prune_keeps_an_exchange_that_has_got_a_delayed_message_since_its_plan() {
+    let node = TestNode::empty(|_| {}).await;
+    let (client, admin) = (node.operator(), node.node().admin());
+    let path = "/api/exchanges/%2F/later";
+    let exchange = json!({ "type": "x-delayed-message", "arguments": { "x-delayed-type": "direct" } });
+    client.call("PUT", path, exchange).await;
+    let message = json!({
+        "routing_key": "k", "payload": "", "payload_encoding": "string",
+        "properties": { "headers": { "x-delay": 3_600_000 } },
+    });
+    node.client("guest").call("POST", &format!("{path}/publish"), message).await;
+    let refusal = admin.prune_exchange("/", "later", true).await.unwrap_err().to_string();
+    assert!(refusal.contains("exchange 'later' in vhost '/' holds delayed messages"), "{refusal}");
+    assert_eq!(client.get(path).await.status, 200);
+    admin.prune_exchange("/", "later", false).await.unwrap();
+    assert_eq!(client.get(path).await.status, 404);
+}

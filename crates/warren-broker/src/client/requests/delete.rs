@@ -99,6 +99,26 @@ pub(crate) async fn delete_queue_with(
     Ok(messages)
 }
 
+/// Has the leader of a delayed-message exchange's holding queue refuse further messages, so that the exchange can be
+/// deleted without a loss. If the caller does not delete the exchange, the leader does, unless it has bindings.
+///
+/// # Errors
+/// Returns 406 if the exchange holds messages, or 541 if the cluster does not respond.
+pub(crate) async fn close_holding_queue(
+    broker: &Broker,
+    vhost: &str,
+    exchange: &str,
+) -> Result<(), AmqpError> {
+    let Some(spec) = broker.catalogue().read().holding_queue(vhost, exchange).cloned() else { return Ok(()) };
+    match check(broker, &spec, false, true).await {
+        Err(error) if error.code == ReplyCode::PreconditionFailed => {
+            let text = format!("exchange '{exchange}' in vhost '{vhost}' holds delayed messages");
+            Err(AmqpError::new(error.code, text))
+        }
+        checked => checked.map(drop),
+    }
+}
+
 /// Has the queue's leader check the conditions, and returns the number of ready messages.
 async fn check(broker: &Broker, spec: &QueueSpec, if_unused: bool, if_empty: bool) -> Result<u64, AmqpError> {
     match ask(&broker.sessions, spec, SessionRequest::CheckDelete { queue: spec.id, if_unused, if_empty })

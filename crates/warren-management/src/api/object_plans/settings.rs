@@ -140,15 +140,17 @@ impl ApiRequest<'_> {
     async fn add_vhost_queues(&self, plan: &mut Plan, vhost: &str) -> Result<(), ApiError> {
         let (reader, name) = (self.admin.reader(), vhost.to_owned());
         let read = move || {
-            (reader.queue_specs(Some(&name)), reader.deleted_specs(&name), reader.holding_specs(&name))
+            let (holding, recent) = (reader.holding_specs(&name), reader.recent_history_specs(&name));
+            (reader.queue_specs(Some(&name)), reader.deleted_specs(&name), holding, recent)
         };
-        let (queues, deleted, holding) = offload(read).await?;
+        let (queues, deleted, holding, recent) = offload(read).await?;
         // Clients declare and drop their temporary queues all the time, which is traffic.
         let lasting = queues.iter().filter(|queue| queue.exclusive.is_none() && !queue.auto_delete);
         plan.depend_on(&lasting.map(|queue| queue.id.0).collect::<Vec<_>>());
         // A deleted queue may still have parked messages and a history.
         let specs = Vec::from_iter(queues.iter().cloned().chain(deleted));
-        let hosted = Vec::from_iter(specs.iter().chain(&holding).map(|queue| (queue.host, queue.id)));
+        let hosted =
+            Vec::from_iter(specs.iter().chain(&holding).chain(&recent).map(|queue| (queue.host, queue.id)));
         let hosts: BTreeSet<QueueHost> = hosted.iter().map(|(host, _)| *host).collect();
         let (counts, entries) = tokio::join!(
             self.admin.counts_of(&hosted, CountsTimeout::Long),
@@ -162,11 +164,12 @@ impl ApiRequest<'_> {
         let known = sum(&specs, |counts| counts.ready + counts.unacked + counts.delayed);
         let parked = sum(&specs, |counts| counts.detail.parked.total().messages);
         let held = sum(&holding, |counts| counts.ready + counts.delayed + counts.detail.dead_letters);
+        let remembered = sum(&recent, |counts| counts.ready);
         let messages = match counts.len() == hosts.len() {
             true => plural(known, "message"),
             false => "an unknown number of messages".to_owned(),
         };
-        plan.preview.messages_removed = known + parked + held;
+        plan.preview.messages_removed = known + parked + held + remembered;
         plan.lose(format!(
             "this permanently deletes {} with {messages}, and all exchanges, bindings and policies",
             plural(queues.len(), "queue")
@@ -176,6 +179,9 @@ impl ApiRequest<'_> {
         }
         if held > 0 {
             plan.lose(format!("this removes {} from exchanges", plural(held, "delayed message")));
+        }
+        if remembered > 0 {
+            plan.lose(format!("this removes {} from exchanges", plural(remembered, "recent message")));
         }
         let (entries, is_complete) = entries?;
         plan.preview.history_entries_removed = entries;

@@ -56,7 +56,7 @@ impl ApiRequest<'_> {
             let subject = Subject::Exchange { vhost: vhost.to_owned(), name: name.to_owned() };
             let mut plan = self.plan([subject]).await?;
             let outgoing = self.admin.reader().bindings_from(vhost, name);
-            // The command also finds the messages that a delayed-message exchange holds.
+            // The command also finds the messages that the exchange holds.
             let command =
                 Command::DeleteExchange { vhost: vhost.to_owned(), name: name.to_owned(), if_unused: false };
             if outgoing.is_empty() || !self.flag("if-unused") {
@@ -92,7 +92,7 @@ impl ApiRequest<'_> {
         self.planned_if_asked(plan, self.delete_exchange(vhost, name)).await
     }
 
-    /// Returns whether removing the binding can delete its source, and with it the delayed messages that an exchange holds.
+    /// Returns whether removing the binding can delete its source, and with it the messages that an exchange holds.
     pub(crate) fn may_delete_source(&self, binding: &BindingInfo) -> bool {
         self.admin.exchange(&binding.vhost, &binding.source).is_some_and(|source| source.auto_delete)
     }

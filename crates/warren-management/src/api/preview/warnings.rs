@@ -7,7 +7,7 @@ use serde_json::Value;
 use warren_api::{list_names, policy_kind};
 use warren_broker::admin::{
     Action, ChangedQueues, Effects, FederationEnd, Loss, PolicyChange, Risk, SettingChange, SettingValue,
-    SkipCause, UnappliedPolicy, holding_exchange,
+    SkipCause, UnappliedPolicy, owning_exchange,
 };
 use warren_types::QueueSpec;
 
@@ -37,8 +37,9 @@ pub(super) fn warnings(effects: &Effects) -> Vec<String> {
     let all = Warnings::of(effects);
     // Each loss has its own total, so two of them are never merged.
     let losses = effects.losses.iter().map(|loss| {
-        let noun = if loss.risk == Risk::ExchangeDeletion { "exchange" } else { "queue" };
-        let names = loss.queues.iter().map(|queue| holding_exchange(&queue.name).unwrap_or(&queue.name));
+        let is_of_exchange = matches!(loss.risk, Risk::ExchangeDeletion | Risk::RecentHistoryDeletion);
+        let noun = if is_of_exchange { "exchange" } else { "queue" };
+        let names = loss.queues.iter().map(|queue| owning_exchange(&queue.name).unwrap_or(&queue.name));
         sentence(noun, &loss.vhost, names.collect(), &describe_loss(loss))
     });
     let total = effects.losses.len() + all.0.len();
@@ -172,6 +173,9 @@ fn describe_loss(loss: &Loss) -> String {
         Risk::Deletion { .. } => ("the deletion", "remove", false, MESSAGES),
         Risk::ParkedDeletion => ("the deletion", "erase", false, PARKED),
         Risk::ExchangeDeletion => ("the deletion", "remove", false, ["delayed message", "delayed messages"]),
+        Risk::RecentHistoryDeletion => {
+            ("the deletion", "remove", false, ["recent message", "recent messages"])
+        }
         Risk::Length { max_bytes, dead_letters, .. } => {
             ("the length limit", drop(dead_letters), max_bytes.is_some(), MESSAGES)
         }

@@ -2,12 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use warren_api::{Difference, SettingChange, Table};
 use warren_broker::admin::{
-    ParameterRecord, Password, UserInfo, UserLimits, VhostMetadata, desired_arguments, hash_password,
+    ParameterRecord, Password, UserInfo, UserLimits, VhostMetadata, desired_arguments, is_default_password,
 };
 
 use super::objects::{self, BindingKey, Described, Identity, table};
@@ -22,7 +20,6 @@ use crate::error::ApiError;
 /// The arguments that affect an exchange.
 const EXCHANGE_ARGUMENTS: [&str; 5] =
     ["alternate-exchange", "hash-header", "hash-property", "x-delayed-type", "x-recent-history-length"];
-const DEFAULT_PASSWORD: &str = "guest";
 
 impl ApiRequest<'_> {
     /// Adds the differences, steps and alterations to the changes.
@@ -143,9 +140,7 @@ impl ApiRequest<'_> {
 
     /// Every cluster salts the default password differently, which must not stop an import into a new one.
     fn replaces_password(&self, user: &UserInfo, password: &Password) -> bool {
-        let is_default = |hash: &str| is_hash_of(hash, DEFAULT_PASSWORD);
-        let stays_default =
-            matches!(password, Password::Hash(hash) if is_default(hash) && is_default(&user.password_hash));
+        let stays_default = matches!(password, Password::Hash(hash) if is_default_password(hash) && is_default_password(&user.password_hash));
         !stays_default && !self.has_password(user, password)
     }
 
@@ -227,10 +222,4 @@ fn refuse_change(mut difference: Difference, mode: Mode, changes: &mut Changes) 
     }
     difference.conflict = Some(format!("cannot alter {exchange}: exchanges are fixed; delete it first"));
     Some(difference)
-}
-
-/// Whether a hash is that of `password`. Its first four bytes are the salt.
-fn is_hash_of(hash: &str, password: &str) -> bool {
-    let salt = STANDARD.decode(hash).ok().and_then(|bytes| bytes.first_chunk().copied());
-    salt.is_some_and(|salt| hash_password(salt, password.as_bytes()) == hash)
 }

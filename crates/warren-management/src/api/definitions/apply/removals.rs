@@ -131,9 +131,9 @@ impl ApiRequest<'_> {
             self.record_deletion(&objects::binding(binding), self.admin.unbind(binding.clone()).await)
         })
         .await?;
-        // So does an exchange that a client has bound in the meantime.
+        // So does an exchange that has got a binding or a delayed message.
         pipeline(Vec::from_iter(&removals.exchanges), |exchange| async move {
-            let result = self.admin.delete_exchange(&exchange.vhost, &exchange.name, true).await;
+            let result = self.admin.prune_exchange(&exchange.vhost, &exchange.name, is_conditional).await;
             self.record_deletion(&objects::exchange(exchange).0, result)
         })
         .await
