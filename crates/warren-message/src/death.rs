@@ -80,6 +80,39 @@ impl DeadMessage {
     }
 }
 
+/// The deaths of a message that has been dead-lettered since a client last published it.
+#[derive(Clone, Debug)]
+pub struct DeathSummary {
+    /// The queues that have dead-lettered it since then.
+    queues: Vec<Vec<u8>>,
+    /// The number of all its deaths, including earlier ones.
+    pub total: u32,
+}
+
+impl DeathSummary {
+    /// Reads the `x-death` header of a delivered message. Returns `None` if it has only entries that a client has published.
+    #[must_use]
+    pub fn of(properties: &[u8]) -> Option<Self> {
+        let properties = Properties::new(properties);
+        let recent = life::deaths_since_publish(properties.headers_bytes()?.get(4..)?);
+        let AMQPValue::FieldArray(deaths) = (recent > 0).then(|| properties.header(X_DEATH))?? else {
+            return None;
+        };
+        let deaths = deaths.as_slice();
+        let counts = deaths.iter().filter_map(|entry| u32::try_from(count_of(entry)).ok());
+        Some(Self {
+            queues: deaths.iter().take(recent).filter_map(|entry| bytes_of(entry, "queue")).collect(),
+            total: counts.fold(0, u32::wrapping_add),
+        })
+    }
+
+    /// Returns whether the queue has dead-lettered the message since a client last published it.
+    #[must_use]
+    pub fn has_died_in(&self, queue: &str) -> bool {
+        self.queues.iter().any(|name| name == queue.as_bytes())
+    }
+}
+
 /// Returns how often the queue that last dead-lettered a message after a rejection has done so. A publisher can set
 /// this count.
 #[must_use]

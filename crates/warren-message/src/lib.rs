@@ -29,7 +29,7 @@ mod search;
 mod table_form;
 
 pub use builder::PropertiesBuilder;
-pub use death::{DeadMessage, Death, dead_letter, earlier_rejections};
+pub use death::{DeadMessage, Death, DeathSummary, dead_letter, earlier_rejections};
 pub use failures::{LINEAGE_HEADER, Lineage, take_earlier_failures};
 pub use format::PropertiesError;
 pub use headers::with_counts;

@@ -109,3 +109,18 @@ def test_with_the_scope_queue_an_ack_releases_the_key_for_the_next_publish(clien
         client.send(1, "basic.ack", delivery_tag=got.delivery_tag)
         publish(client, queue, (str(number), "1"))
     assert bodies(client, queue) == ["19"]
+
+
+@pytest.mark.parametrize("scope", ["queue", "window"])
+def test_a_message_returns_from_a_retry_loop(client, declare, name, scope):
+    waiting = name("waiting")
+    queue = declare(deduplication_scope=scope, dead_letter_exchange="", dead_letter_routing_key=waiting)
+    back = {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": queue}
+    client.declare(1, waiting, durable=True, arguments=back)
+    publish(client, queue, ("job", "1"))
+    client.consume(1, queue)
+    for _ in range(3):
+        client.send(
+            1, "basic.reject", delivery_tag=client.expect("basic.deliver", 1).delivery_tag, requeue=False
+        )
+    assert client.expect("basic.deliver", 1).body == b"job"

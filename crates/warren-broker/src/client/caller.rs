@@ -25,6 +25,8 @@ pub(crate) struct Caller {
     pub(crate) vhost: Arc<str>,
     /// The protocol's client identifier; empty if it has none.
     pub(crate) client_id: Arc<str>,
+    /// Whether the connection belongs to one of this node's links, which forward the messages of other publishers.
+    pub(crate) is_link: bool,
     pub(crate) mailbox: Arc<Mailbox<ClientEvent>>,
     /// The names of the existing auto-delete exchanges that the connection has declared last.
     pub(crate) redeclared_exchanges: Arc<Mutex<VecDeque<String>>>,

@@ -208,6 +208,7 @@ impl Client {
                 principal: Principal::internal(""),
                 vhost: Arc::from(""),
                 client_id: Arc::from(""),
+                is_link: link_vhost.is_some(),
                 mailbox,
                 redeclared_exchanges: Arc::default(),
             },

@@ -207,6 +207,7 @@ impl Operator {
             let connections = &self.broker.clients;
             let caller = Caller {
                 client_id: Arc::from(""),
+                is_link: false,
                 broker: Arc::clone(&self.broker),
                 connection: connections.next_id(),
                 user: Arc::from(user.name()),

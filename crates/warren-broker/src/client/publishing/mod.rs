@@ -5,6 +5,7 @@ pub(super) mod inspect;
 pub(crate) mod interceptors;
 pub(super) mod publish;
 pub(crate) mod publisher;
+mod redrive;
 mod reroute;
 pub(crate) mod router;
 pub(crate) mod sequence;

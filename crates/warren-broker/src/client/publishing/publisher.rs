@@ -14,8 +14,9 @@ use warren_types::{
 };
 
 use super::confirms::Confirms;
-use super::inspect::{Inspection, check_keyed_queues, check_user, inspect, is_plain};
+use super::inspect::{Inspection, check_keyed_queues, check_schedule, check_user, inspect, is_plain};
 use super::publish::check_reroute;
+use super::redrive::redrive_round;
 use super::reroute::RerouteOrder;
 use super::router::{Route, Router};
 use crate::access::Gate;
@@ -255,12 +256,13 @@ impl Publisher {
         if publish.message.format.is_for_streams() {
             return self.router.resolve_stream(&publish.message.routing_key);
         }
-        let (mut extra, mut on_duplicate_error) = (Vec::new(), None);
+        let (mut extra, mut on_duplicate_error, mut delivery_time_error) = (Vec::new(), None, None);
         let plain = is_plain(&publish.message);
         if !plain {
             self.router.allow(&caller.broker.catalogue().read(), &publish.message)?;
             let reply_queue = self.reply_queues.get(&publish.channel).map(|(_, queue)| queue);
-            Inspection { extra_keys: extra, on_duplicate_error } = inspect(reply_queue, publish)?;
+            Inspection { extra_keys: extra, on_duplicate_error, delivery_time_error } =
+                inspect(reply_queue, publish)?;
         }
         let route = match self.router.cached(&publish.message) {
             // Only MQTT clients have an identifier.
@@ -274,6 +276,7 @@ impl Publisher {
         };
         if !plain {
             check_user(caller, &publish.message)?;
+            check_schedule(caller, &route, &publish.message, delivery_time_error)?;
             if let Some(error) = on_duplicate_error {
                 check_keyed_queues(&caller.broker.catalogue().read(), &route, error)?;
             }
@@ -476,12 +479,13 @@ impl Publisher {
                     }
                     // Only MQTT clients have an identifier.
                     let has_trusted_id = properties.is_some() && !caller.client_id.is_empty();
+                    let round = properties.as_ref().map_or(0, |sent| redrive_round(caller, &route, sent));
                     confirms.expect(
                         token,
                         route.targets.len(),
                         properties.filter(|_| route.changes_message()),
                     );
-                    distribute(&route, token, publish, has_trusted_id, hosts);
+                    distribute(&route, token, publish, has_trusted_id, round, hosts);
                     // Most batches go to a single host.
                     if let [(_, batch)] = hosts.as_mut_slice() {
                         batch.reserve(entries.len());
@@ -544,10 +548,12 @@ pub(super) fn distribute(
     token: PublishToken,
     publish: Publish,
     has_trusted_id: bool,
+    round: u32,
     hosts: &mut Vec<HostBatch>,
 ) {
     for (host, mut message) in route.publishes_with_id(publish.message, has_trusted_id) {
         (message.is_mandatory, message.awaits_commit) = (publish.mandatory, publish.is_transactional);
+        message.round = round;
         match hosts.iter_mut().find(|(known, _)| *known == host) {
             Some((_, batch)) => batch.push((token, message)),
             None => hosts.push((host, vec![(token, message)])),
