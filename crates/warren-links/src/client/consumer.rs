@@ -101,13 +101,15 @@ impl Connection {
                 })),
             ]);
         }
-        open.unawaited += methods.len();
+        // The ID of each response follows that of its request.
+        let response_id = |method: &AMQPClass| (method.get_amqp_class_id(), method.get_amqp_method_id() + 1);
+        open.unawaited.extend(methods.iter().map(response_id));
         methods.into_iter().for_each(|method| self.send(channel, method));
     }
 
     /// Whether the broker has yet to confirm [`Self::replace_consumer`].
     pub(crate) fn is_replacing_consumer(&self, channel: u16) -> bool {
-        self.channels.get(&channel).is_some_and(|open| open.unawaited > 0)
+        self.channels.get(&channel).is_some_and(|open| !open.unawaited.is_empty())
     }
 
     /// Whether the queue of the channel's consumer has ready messages.

@@ -85,8 +85,9 @@ struct Channel {
     /// The sequence number of the last publish.
     published: u64,
     consumers: Vec<Consumer>,
-    /// The number of requests whose responses are discarded.
-    unawaited: usize,
+    /// The class and method IDs of the responses to discard. Their number would not do, because RabbitMQ may send
+    /// `basic.cancel-ok` after the response to a later request.
+    unawaited: Vec<(u16, u16)>,
     /// Whether this is the channel that [`Connection::spare_channel`] returns.
     is_spare: bool,
 }
@@ -357,8 +358,11 @@ impl Connection {
                     Event::Cancelled { channel: number, consumer_tag: cancel.consumer_tag.to_string() }
                 }
                 response => {
-                    if let Some(channel) = self.channels.get_mut(&number).filter(|open| open.unawaited > 0) {
-                        channel.unawaited -= 1;
+                    let id = (response.get_amqp_class_id(), response.get_amqp_method_id());
+                    if let Some(channel) = self.channels.get_mut(&number)
+                        && let Some(place) = channel.unawaited.iter().position(|unawaited| *unawaited == id)
+                    {
+                        channel.unawaited.remove(place);
                         return Ok(None);
                     }
                     return Ok(Some((number, Response::Method(Box::new(response)))));

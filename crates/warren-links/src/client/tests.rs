@@ -148,6 +148,33 @@ async fn a_consumer_is_replaced_before_it_is_cancelled_and_gets_its_tag_back() {
 }
 
 #[tokio::test]
+async fn a_response_may_overtake_the_cancellation_of_a_replaced_consumer() {
+    let basic = AMQPClass::Basic;
+    let consume_ok = || basic(basic::AMQPMethod::ConsumeOk(basic::ConsumeOk { consumer_tag: "c".into() }));
+    let declare_ok = |message_count| {
+        let ok = queue::DeclareOk { queue: "q".into(), message_count, consumer_count: 1 };
+        AMQPClass::Queue(queue::AMQPMethod::DeclareOk(ok))
+    };
+    let (connection, _broker) = connected(|out| {
+        push_handshake(out);
+        let qos_ok = basic(basic::AMQPMethod::QosOk(basic::QosOk {}));
+        let cancel_ok = basic(basic::AMQPMethod::CancelOk(basic::CancelOk { consumer_tag: "c".into() }));
+        for method in [consume_ok(), qos_ok, consume_ok(), declare_ok(3), cancel_ok, declare_ok(2)] {
+            push_method(out, 1, method);
+        }
+    })
+    .await;
+    let mut connection = connection.unwrap();
+    let channel = connection.open_channel().await.unwrap();
+    connection.consume(channel, "q", Consume::default()).await.unwrap();
+    connection.replace_consumer(channel, 1);
+    for (messages, is_replacing) in [(3, true), (2, false)] {
+        assert_eq!(connection.declare_passive(channel, "q").await.unwrap().messages, messages);
+        assert_eq!(connection.is_replacing_consumer(channel), is_replacing);
+    }
+}
+
+#[tokio::test]
 async fn a_channel_closed_by_the_broker_returns_an_error_and_frees_its_number() {
     let (connection, _broker) = connected(|out| {
         push_handshake(out);
