@@ -17,6 +17,7 @@ from .test_migration import migrate, place
 pytestmark = pytest.mark.parametrize("old", ["warren"], indirect=True)
 
 DECLARE_OK = struct.pack(">HH", 50, 11)
+DELIVER = struct.pack(">HH", 60, 60)
 REQUEUE_ALL = struct.pack(">HHQB", 60, 120, 0, 0b11)
 EXCHANGE = {"vhost": "/", "name": "later", "type": "x-delayed-message"}
 
@@ -57,6 +58,49 @@ def test_a_false_count_of_zero_releases_no_newer_message(binary, old, new, name,
         client = new.connect()
         client.consume(1, name, no_ack=True)
         assert [one.body for one in client.deliveries(len(before) + 1, 1)] == [*before, b"new"]
+        client.close()
+
+
+class Overtaking(Relay):
+    """Lets one `queue.declare-ok` overtake each delivery, like a channel that waits for its queue's count."""
+
+    counts, overtaken = 0, 0
+
+    def copy(self, source, destination):
+        if source.getpeername() != self.target:
+            return super().copy(source, destination)
+        older, newer = b"", b""
+        with contextlib.suppress(OSError), source.makefile("rb") as frames:
+            while header := frames.read(7):
+                rest = frames.read(int.from_bytes(header[3:]) + 1)
+                if header[0] in (2, 3) or (header[0] == 1 and rest.startswith(DELIVER)):
+                    newer += header + rest
+                    continue
+                if header[0] == 1 and rest.startswith(DECLARE_OK):
+                    destination.sendall(older)
+                    older, newer = newer, b""
+                    self.counts += 1
+                    self.overtaken += bool(older)
+                destination.sendall(header + rest)
+            destination.shutdown(socket.SHUT_RDWR)
+        return None
+
+
+def test_a_count_that_overtakes_deliveries_releases_no_newer_message(binary, old, new, name):
+    old.declare(name)
+    # These exceed the link's first prefetch count, so it counts again while the last ones are in flight.
+    before = [b"%d" % number for number in range(20)]
+    old.fill(name, before[0])
+    with contextlib.closing(Overtaking(old.cluster.nodes[0].address)) as relay:
+        migrate(new, binary, "start", f"amqp://guest:guest@127.0.0.1:{relay.port}", *place(old)[1:])
+        counts = relay.counts
+        eventually(lambda: relay.counts > counts, "the link has counted the first message")
+        old.fill(name, *before[1:])
+        new.fill(name, b"new")
+        client = new.connect()
+        client.consume(1, name, no_ack=True)
+        assert [one.body for one in client.deliveries(len(before) + 1, 1)] == [*before, b"new"]
+        assert relay.overtaken
         client.close()
 
 

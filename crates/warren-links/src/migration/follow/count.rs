@@ -16,6 +16,10 @@ impl Follower<'_> {
     /// proof is a write to the queue's log, which thousands of idle links must not cause in every round.
     pub(super) async fn count(&mut self, needs_proof: bool) -> Result<OldCount, LinkError> {
         let info = self.declare_passive().await?;
+        if needs_proof && self.is_consuming && !self.reads_both {
+            // The response may have overtaken deliveries that it no longer counts. They precede the next response.
+            self.declare_passive().await?;
+        }
         if info.is_reliable() || !self.definition.settings.is_quorum || !needs_proof {
             return Ok(OldCount { info, is_known: true });
         }
