@@ -59,13 +59,6 @@ def test_amqp_10_schedules_and_replaces(declare, session, section):
     assert b"x-on-duplicate" not in delivery.payload
 
 
-@pytest.mark.parametrize("value", ["tomorrow", float("nan")])
-def test_amqp_10_refuses_an_invalid_delivery_time(declare, session, value):
-    sender = session.sender(queue_address(declare().name))
-    with pytest.raises(amqp10.Failed, match=r"precondition-failed.*x-opt-delivery-time"):
-        sender.publish(message(annotations={"x-opt-delivery-time": value}))
-
-
 def test_stomp_groups_schedules_and_replaces(grouped, stomp_client):
     queue = grouped(message_keys=True)
     destination, due = f"/amq/queue/{queue.name}", now_ms() + HOUR_MS
@@ -94,7 +87,6 @@ def test_mqtt_groups_by_topic_schedules_and_replaces(declare, mqtt_client):
     for job, user in ("a1", []), ("a2", []), ("b1", replace):
         assert mqtt_client.store(f"{queue.name}/{job[0]}", job, user=user) == 0
     assert mqtt_client.store(f"{queue.name}/c", "refused", user=[("x-on-duplicate", "drop")]) >= 0x80
-    assert mqtt_client.store(f"{queue.name}/c", "refused", user=[("x-opt-delivery-time", "soon")]) >= 0x80
     queue.wait_for_delayed(0)
     _, b1 = queue.consumer().expect_only("a1", "b1")
     assert "x-on-duplicate" not in headers(b1)

@@ -1,7 +1,6 @@
-"""Messages that a client may not publish, but that a shovel must move."""
+"""A shovel returns dead letters to a queue that deduplicates."""
 
 import pytest
-from kit.wait import eventually
 
 LOCAL = {"src_uri": "amqp://", "dest_uri": "amqp://"}
 KEY = {"x-deduplication-header": "order-1"}
@@ -39,16 +38,3 @@ def test_a_shovel_returns_dead_letters_to_a_deduplication_window(here, shovel, n
     here.fill(failed, b"marker")
     assert receive(client).body == b"marker"
     client.close()
-
-
-def test_a_shovel_is_not_blocked_by_an_invalid_delay(here, shovel, name):
-    source = f"{name}-source"
-    here.declare(source)
-    here.declare(name)
-    client, arguments = here.connect(), {"x-delayed-type": "fanout"}
-    client.call(1, "exchange.declare", exchange=name, type="x-delayed-message", arguments=arguments)
-    client.call(1, "queue.bind", queue=name, exchange=name)
-    client.close()
-    here.fill(source, b"confirmed", headers={"x-delay": "soon"})
-    shovel(here, here, **LOCAL, src_queue=source, dest_queue=None, dest_exchange=name)
-    eventually(lambda: here.ready(name) == 1, "the message has moved")

@@ -137,17 +137,6 @@ def test_a_fractional_delivery_time_delays_the_redelivery(declare):
     link.expect_no_delivery()
 
 
-@pytest.mark.warren_only("Warren validates the time")
-def test_an_invalid_delivery_time_ends_the_session(declare, other):
-    queue = declare("quorum")
-    queue.fill(1)
-    delivery = other.receiver(queue.address, 1).receive()
-    delivery.settle("modified", message_annotations={"x-opt-delivery-time": "tomorrow"})
-    error = other.ended()
-    assert (error.condition, "x-opt-delivery-time" in error.description) == ("amqp:invalid-field", True)
-    assert queue.receiver(1).receive().body == b"0"
-
-
 def test_only_failures_count_towards_the_delivery_limit(dead_lettering):
     queue, dead = dead_lettering("quorum", delivery_limit=1)
     link = queue.store(message()).receiver(10)

@@ -77,17 +77,9 @@ def test_the_shorter_delay_comes_first(clocked, clock, name):
         assert clocked.expect("basic.deliver", 1).body == b"%d" % hours
 
 
-@pytest.mark.parametrize("delay", ["soon", True, Typed(b"l", 1 << 32)], ids=["text", "bool", "too long"])
-def test_an_invalid_delay_is_refused(client, bound, delay):
-    exchange, queue = bound
-    client.publish(2, exchange, "k", b"refused", headers={"x-delay": delay})
-    cause = "PRECONDITION_FAILED - invalid header 'x-delay': expected at most 4294967295 milliseconds"
-    client.expect_channel_close(2, 406, cause, "basic.publish")
-    client.publish(1, "", queue, b"another exchange", headers={"x-delay": delay})
-    assert client.get(1, queue, no_ack=True).body == b"another exchange"
-
-
-@pytest.mark.parametrize("delay", [0, -5, None], ids=["0", "negative", "null"])
+@pytest.mark.parametrize(
+    "delay", [0, -5, "soon", True, Typed(b"l", 1 << 32)], ids=["0", "negative", "text", "bool", "too long"]
+)
 def test_what_is_no_delay_does_not_delay(client, bound, delay):
     exchange, queue = bound
     publish(client, exchange, b"now", Typed(b"I", delay) if type(delay) is int else delay)

@@ -2,11 +2,10 @@
 
 use bytes::BytesMut;
 use warren_message::amqp10::merge_annotations;
-use warren_message::scheduling::{DELIVERY_TIME, annotated_delivery_time};
-use warren_types::DeliveryRef;
 use warren_types::connection::{Command, ConsumerTimeouts};
 use warren_types::link::{LinkCommand, Modification};
 use warren_types::request::{ReturnReason, Settlement};
+use warren_types::{DeliveryRef, UnixMillis};
 
 use super::consumer::Unsettled;
 use super::context::Context;
@@ -154,10 +153,15 @@ fn modification(modified: &Modified) -> Result<(Settlement, Option<Modification>
         return Ok((outcome, None));
     };
     let annotations = Value::Map(annotations);
-    let invalid = |cause: String| Error::new(INVALID_FIELD, format!("invalid modified outcome: {cause}"));
-    let not_before = annotations.get(DELIVERY_TIME).map_or(Ok(None), annotated_delivery_time);
-    let not_before = not_before.map_err(|error| invalid(error.text))?.unwrap_or_default();
-    let annotations =
-        merge_annotations(&[], &annotations.to_bytes()).map_err(|error| invalid(error.to_string()))?;
-    Ok((outcome, Some(Modification { outcome, annotations, not_before })))
+    let not_before = annotations.get("x-opt-delivery-time").and_then(|time| match time {
+        Value::Timestamp(ms) => u64::try_from(*ms).ok(),
+        Value::Double(ms) => u64::try_from(Value::Double(ms.ceil()).to_integer()?).ok(),
+        other => u64::try_from(other.to_integer()?).ok(),
+    });
+    let annotations = merge_annotations(&[], &annotations.to_bytes())
+        .map_err(|error| Error::new(INVALID_FIELD, format!("invalid modified outcome: {error}")))?;
+    Ok((
+        outcome,
+        Some(Modification { outcome, annotations, not_before: UnixMillis(not_before.unwrap_or(0)) }),
+    ))
 }

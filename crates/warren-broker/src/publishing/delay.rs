@@ -8,7 +8,7 @@
 use warren_catalogue::Catalogue;
 use warren_catalogue::routing::RouteSet;
 use warren_message::{Properties, with_header};
-use warren_types::{AMQPValue, AmqpError, Message, QueueHost, QueueId, ReplyCode, SessionPublish, scalar};
+use warren_types::{AMQPValue, Message, QueueHost, QueueId, SessionPublish, scalar};
 
 use super::routing::route_message;
 use crate::queues::internal::is_internal_target;
@@ -79,20 +79,6 @@ impl MessageVariants {
 pub(crate) fn delay_ms(message: &Message) -> Option<u32> {
     let delay = number(&Properties::new(&message.properties).header(HEADER)?)?;
     u32::try_from(delay).ok().filter(|delay| *delay > 0)
-}
-
-/// Checks that an exchange can honour the message's delay, unless the header is absent or null. A negative delay is one that
-/// has passed.
-///
-/// # Errors
-/// Returns a 406 error if the header is not a number, or is above 2^32 - 1.
-pub(crate) fn check_delay(message: &Message) -> Result<(), AmqpError> {
-    let Some(value) = Properties::new(&message.properties).header(HEADER) else { return Ok(()) };
-    if value == AMQPValue::Void || number(&value).is_some_and(|delay| delay <= u32::MAX.into()) {
-        return Ok(());
-    }
-    let cause = format!("invalid header '{HEADER}': expected at most {} milliseconds", u32::MAX);
-    Err(AmqpError::new(ReplyCode::PreconditionFailed, cause))
 }
 
 /// Returns the message's delay in milliseconds, or 0. Negates the header, so that the next delayed exchange does not

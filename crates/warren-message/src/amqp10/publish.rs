@@ -230,8 +230,6 @@ impl Translation {
         let field = to_field(value).or(match (key, value) {
             // This time is out of range for an AMQP 0-9-1 timestamp, but it still schedules the message.
             (DELIVERY_TIME, Value::Timestamp(ms)) => Some(AMQPValue::LongLongInt(*ms)),
-            // Without a header, the message would be delivered at once instead of being refused.
-            (DELIVERY_TIME, _) => Some(AMQPValue::LongString("NaN".into())),
             _ => None,
         });
         let fits = |value: &AMQPValue| self.headers.push_within(key, value, HEADERS_MAX_BYTES + reserved);

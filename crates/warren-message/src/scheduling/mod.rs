@@ -13,7 +13,7 @@ use warren_types::groups::{GROUP_KEY_MAX_BYTES, GroupBy};
 use warren_types::scalar::parse_integer;
 use warren_types::{AmqpError, Message, ReplyCode, UnixMillis};
 
-use crate::amqp10::{Value, lookup, to_field};
+use crate::amqp10::{Value, lookup};
 use crate::headers;
 pub use crate::scheduling_headers::{DELIVERY_TIME, GROUP_SEQUENCE, MESSAGE_KEY, ON_DUPLICATE};
 
@@ -146,36 +146,6 @@ pub fn remove_exchange_delay(message: &mut Message) {
 pub fn delivery_time(message: &Message) -> Option<UnixMillis> {
     let (tag, value) = text::encoded_header(message, DELIVERY_TIME)?;
     u64::try_from(parse_time(message, tag, value)?).ok().map(UnixMillis)
-}
-
-/// Checks that the message's `x-opt-delivery-time` header is a time, unless it is absent or null.
-///
-/// # Errors
-/// Returns a 406 error otherwise, because a queue would deliver the message at once.
-pub fn check_delivery_time(message: &Message) -> Result<(), AmqpError> {
-    match text::encoded_header(message, DELIVERY_TIME) {
-        Some((tag, value)) if tag != b'V' && parse_time(message, tag, value).is_none() => Err(invalid_time()),
-        Some(_) | None => Ok(()),
-    }
-}
-
-/// Reads the value of an `x-opt-delivery-time` annotation as [`delivery_time`] reads the header.
-///
-/// # Errors
-/// Returns the error of [`check_delivery_time`].
-pub fn annotated_delivery_time(value: &Value) -> Result<Option<UnixMillis>, AmqpError> {
-    if let Value::Timestamp(ms) = value {
-        return Ok(u64::try_from(*ms).ok().map(UnixMillis));
-    }
-    let field = to_field(value).ok_or_else(invalid_time)?;
-    let properties = headers::rewrite(&[0, 0], DELIVERY_TIME, Some(&field));
-    let message = Message { properties, ..Message::default() };
-    check_delivery_time(&message).map(|()| delivery_time(&message))
-}
-
-fn invalid_time() -> AmqpError {
-    let cause = format!("invalid '{DELIVERY_TIME}': expected a Unix time in milliseconds");
-    AmqpError::new(ReplyCode::PreconditionFailed, cause)
 }
 
 fn parse_time(message: &Message, tag: u8, value: &[u8]) -> Option<i64> {

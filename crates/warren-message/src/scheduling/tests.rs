@@ -231,28 +231,6 @@ fn a_delivery_time_is_in_milliseconds_except_for_an_amqp_091_timestamp() {
 }
 
 #[test]
-fn a_delivery_time_that_is_no_time_is_invalid() {
-    for (value, expected) in [
-        (Value::Timestamp(1999), Some(Some(1999))),
-        (Value::String("1998.5".to_owned()), Some(Some(1999))),
-        (Value::Timestamp(-1), Some(None)),
-        (Value::Long(-1), Some(None)),
-        (Value::Null, Some(None)),
-        (Value::String("2030-01-01T00:00:00Z".to_owned()), None),
-        (Value::String(String::new()), None),
-        (Value::Bool(true), None),
-        (Value::Double(f64::INFINITY), None),
-    ] {
-        let annotated = annotated_delivery_time(&value).ok();
-        assert_eq!(annotated, expected.map(|time| time.map(UnixMillis)), "{value:?}");
-        for message in in_both_sections(&[(DELIVERY_TIME, value.clone())]) {
-            assert_eq!(check_delivery_time(&message).is_ok(), expected.is_some(), "{value:?}");
-        }
-    }
-    assert_eq!(check_delivery_time(&Message::default()), Ok(()));
-}
-
-#[test]
 fn the_group_sequence_replaces_the_value_of_the_publisher() {
     let [annotated, _] = in_both_sections(&[(GROUP_SEQUENCE, Value::Long(99))]);
     let forged = with_headers(&[(GROUP_SEQUENCE, text("99"))]);

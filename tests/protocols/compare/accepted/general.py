@@ -114,13 +114,6 @@ ACCEPTED = [
     ).notable(),
     Accepted(
         "Publishing",
-        "A message is refused with 406 if its `x-opt-delivery-time` is not a time, or if a delayed-message "
-        "exchange routes it and its `x-delay` is not a number or exceeds 49 days. "
-        "RabbitMQ delivers it at once.",
-        "The message would arrive early without a warning.",
-    ).notable(),
-    Accepted(
-        "Publishing",
         "A resource alarm blocks only the publishers that depend on the affected node "
         '([operating.md](../reference/operating.md#unhealthy-nodes)). Set `alarm_scope = "cluster"` '
         "to block all publishers, as RabbitMQ does.",

@@ -3,14 +3,13 @@
 //! these features, and the property flags are enough to detect that.
 
 use warren_catalogue::Catalogue;
-use warren_message::scheduling::{DELIVERY_TIME, ON_DUPLICATE, check_delivery_time, check_on_duplicate};
+use warren_message::scheduling::{ON_DUPLICATE, check_on_duplicate};
 use warren_message::{LINEAGE_HEADER, Lineage, Properties, clear_cycle_markers, with_header, with_reply_to};
 use warren_types::request::{Publish, REPLY_QUEUE};
 use warren_types::{AmqpError, Message, ReplyCode, ShortStr};
 
 use super::router::Route;
 use crate::client::caller::Caller;
-use crate::publishing::delay::check_delay;
 
 /// Property flag bits (0-9-1 §4.2.6.1), most significant first.
 const HEADERS: u16 = 1 << 13;
@@ -25,8 +24,6 @@ pub(crate) struct Inspection {
     pub(crate) extra_keys: Vec<String>,
     /// The error in `x-on-duplicate`, which matters only to queues with message keys. See [`check_keyed_queues`].
     pub(crate) on_duplicate_error: Option<AmqpError>,
-    /// The error in `x-opt-delivery-time`. See [`check_schedule`].
-    pub(crate) delivery_time_error: Option<AmqpError>,
 }
 
 /// Whether the message has no property that needs inspection.
@@ -56,7 +53,7 @@ pub(crate) fn inspect(
     }
     let properties = Properties::new(&publish.message.properties);
     properties.expiration_ms()?;
-    if !properties.has_any_header(&["CC", "BCC", "x-death", ON_DUPLICATE, DELIVERY_TIME, LINEAGE_HEADER]) {
+    if !properties.has_any_header(&["CC", "BCC", "x-death", ON_DUPLICATE, LINEAGE_HEADER]) {
         return Ok(Inspection::default());
     }
     let keys = properties.extra_routing_keys()?;
@@ -73,27 +70,7 @@ pub(crate) fn inspect(
     Ok(Inspection {
         extra_keys: keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
         on_duplicate_error: check_on_duplicate(&publish.message).err(),
-        delivery_time_error: check_delivery_time(&publish.message).err(),
     })
-}
-
-/// Refuses a message that would be delivered at once because its delivery time or its delay is invalid. A link's message is
-/// accepted, because its publisher has had a confirm, and a refusal would block the messages behind it.
-///
-/// # Errors
-/// Returns `delivery_time_error`, or 406 if the route has a delayed-message exchange and `x-delay` is invalid.
-pub(crate) fn check_schedule(
-    caller: &Caller,
-    route: &Route,
-    message: &Message,
-    delivery_time_error: Option<AmqpError>,
-) -> Result<(), AmqpError> {
-    match delivery_time_error {
-        _ if caller.is_link => Ok(()),
-        Some(error) => Err(error),
-        None if route.delays() => check_delay(message),
-        None => Ok(()),
-    }
 }
 
 /// Refuses a message with an unusable `x-on-duplicate` header if any of its queues would act on the header.

@@ -14,7 +14,7 @@ use warren_types::{
 };
 
 use super::confirms::Confirms;
-use super::inspect::{Inspection, check_keyed_queues, check_schedule, check_user, inspect, is_plain};
+use super::inspect::{Inspection, check_keyed_queues, check_user, inspect, is_plain};
 use super::publish::check_reroute;
 use super::redrive::redrive_round;
 use super::reroute::RerouteOrder;
@@ -256,13 +256,12 @@ impl Publisher {
         if publish.message.format.is_for_streams() {
             return self.router.resolve_stream(&publish.message.routing_key);
         }
-        let (mut extra, mut on_duplicate_error, mut delivery_time_error) = (Vec::new(), None, None);
+        let (mut extra, mut on_duplicate_error) = (Vec::new(), None);
         let plain = is_plain(&publish.message);
         if !plain {
             self.router.allow(&caller.broker.catalogue().read(), &publish.message)?;
             let reply_queue = self.reply_queues.get(&publish.channel).map(|(_, queue)| queue);
-            Inspection { extra_keys: extra, on_duplicate_error, delivery_time_error } =
-                inspect(reply_queue, publish)?;
+            Inspection { extra_keys: extra, on_duplicate_error } = inspect(reply_queue, publish)?;
         }
         let route = match self.router.cached(&publish.message) {
             // Only MQTT clients have an identifier.
@@ -276,7 +275,6 @@ impl Publisher {
         };
         if !plain {
             check_user(caller, &publish.message)?;
-            check_schedule(caller, &route, &publish.message, delivery_time_error)?;
             if let Some(error) = on_duplicate_error {
                 check_keyed_queues(&caller.broker.catalogue().read(), &route, error)?;
             }

@@ -44,12 +44,7 @@ pub(crate) struct Route {
 impl Route {
     /// Whether the hosts' copies may lack something that routing depends on: `BCC`, or a positive `x-delay`.
     pub(crate) fn changes_message(&self) -> bool {
-        !self.extra_keys.is_empty() || self.delays()
-    }
-
-    /// Whether any queue is behind a delayed-message exchange.
-    pub(crate) fn delays(&self) -> bool {
-        self.immediate_count < self.targets.len()
+        !self.extra_keys.is_empty() || self.immediate_count < self.targets.len()
     }
 
     pub(crate) fn queues(&self) -> impl Iterator<Item = QueueId> {
@@ -74,7 +69,7 @@ impl Route {
 
     /// Returns one publish for each target.
     pub(crate) fn publishes(&self, message: Message) -> impl Iterator<Item = (QueueHost, SessionPublish)> {
-        let mut copies = Some(MessageVariants::new(message, self.delays()));
+        let mut copies = Some(MessageVariants::new(message, self.immediate_count < self.targets.len()));
         self.targets.iter().enumerate().map_while(move |(place, (host, queues))| {
             let (queues, is_delayed) = (queues.clone(), place >= self.immediate_count);
             let mut publish = match place + 1 == self.targets.len() {
