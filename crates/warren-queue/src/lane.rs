@@ -19,6 +19,9 @@ const ID_MASK: u64 = (1 << ID_BITS) - 1;
 /// A number of positions that no lane reaches. A home node uses the bits above it after a recovery (`session::void`).
 pub(crate) const POSITIONS_MAX: u64 = 1 << 44;
 
+/// The distance between the positions at which two generations start a new lane (`shard::lost_positions`).
+pub(crate) const GENERATION_POSITIONS: u64 = 1 << 32;
+
 /// The first lane number that is served after the default lane. Lower non-zero numbers are served before it.
 const LOW_PRIORITY_BASE: u16 = 0x100;
 

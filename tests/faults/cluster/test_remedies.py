@@ -201,29 +201,50 @@ def wait_for_line(node, *texts):
     eventually(probe, f"{node.name} logs {texts}", 90)
 
 
+def lose_messages(cluster, handovers):
+    """Leaves the first node stopped, with messages that the others lack. Returns a bound for its terms."""
+    first, outdated, reverted = cluster.nodes
+    confirmed(first, [b"common"])
+    snapshot(reverted)
+    # A node that has seen the next start would detect the revert.
+    snapshot(outdated)
+    reverted.start()
+    cluster.wait_ready()
+    # The terms of the next entries are then higher than any in the snapshots.
+    for _ in range(handovers):
+        hand_over(first, reverted)
+        hand_over(reverted, first)
+    confirmed(first, [b"only copy"])
+    confirmed(first, [b"last"])
+    first.stop()
+    # The stopped node may have started one more election.
+    lost_term = max(terms(reverted)) + 1
+    reverted.kill()
+    revert(reverted)
+    outdated.start()
+    reverted.start()
+    cluster.wait_ready()
+    return lost_term
+
+
+def test_a_reverted_node_does_not_wait_for_its_own_replicas_that_have_diverged(small):
+    returning, outdated, reverted = small.nodes
+    with small:
+        lose_messages(small, handovers=3)
+        # This log then has a lower term at the index of the other's last entry, which no probe can miss.
+        for _ in range(30):
+            confirmed(outdated, [b"later"])
+        # Its log has the highest term, so it usually wins the elections. The test also holds if it does not.
+        returning.start()
+        problems.reported(outdated, "diverged")
+        wait_for_line(reverted, "recovered from the reverted disk")
+
+
 @pytest.mark.parametrize("highest_term", ["sound", "diverged"])
 def test_a_diverged_node_is_rebuilt_and_its_messages_are_recovered(small, binary, tmp_path, highest_term):
     diverged, outdated, reverted = small.nodes
     with small:
-        confirmed(diverged, [b"common"])
-        snapshot(reverted)
-        # A node that has seen the next start would detect the revert.
-        snapshot(outdated)
-        reverted.start()
-        small.wait_ready()
-        # The terms of the next entries are then higher than any in the snapshots.
-        for source, target in (diverged, reverted), (reverted, diverged):
-            hand_over(source, target)
-        confirmed(diverged, [b"only copy"])
-        confirmed(diverged, [b"last"])
-        diverged.stop()
-        # The stopped node may have started one more election.
-        lost_term = max(terms(reverted)) + 1
-        reverted.kill()
-        revert(reverted)
-        outdated.start()
-        reverted.start()
-        small.wait_ready()
+        lost_term = lose_messages(small, handovers=1)
         # With a higher term, the returning node would win an election, and the others would diverge from it.
         while min(terms(outdated)) <= lost_term:
             hand_over(outdated, reverted)

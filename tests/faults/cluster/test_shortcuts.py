@@ -70,7 +70,7 @@ def test_a_declaration_counts_uncommitted_publishes_and_a_get_finds_them(slow):
 def test_a_declaration_waits_for_a_count_that_needs_a_commit(slow):
     node, without_syncs = slow
     client = connect(node)
-    queue = {"queue": "limited", "durable": True, "arguments": {"x-max-length": 5}}
+    queue = {"queue": "limited", "durable": True, "arguments": {"x-max-length": 1}}
     client.call(1, "queue.declare", **queue)
     client.ready(1, "limited")
     with without_syncs():

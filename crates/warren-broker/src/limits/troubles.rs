@@ -77,7 +77,8 @@ pub(crate) fn cleared_text(condition: Condition) -> &'static str {
         Condition::SlowDisk => "disk latency has recovered; this node may lead again",
         Condition::SlowNode => "response times have recovered; this node may lead again",
         Condition::Partitioned => "reconnected to the cluster; accepting clients again",
-        Condition::Reverted | Condition::Diverged | Condition::Corrupt | Condition::HaltedShard => {
+        Condition::Reverted => "the disk's revert no longer restricts this node's votes",
+        Condition::Diverged | Condition::Corrupt | Condition::HaltedShard => {
             "this node's replicas are sound again"
         }
         Condition::ClockSkew => "the clock is no longer far from the majority's; this node may lead again",
@@ -156,9 +157,9 @@ impl IssueContext {
             ),
             Condition::Diverged => (
                 "holding committed data that the other nodes have lost",
-                "wait until no node has a reverted disk and every group has a leader. Then stop it, move its data \
-                 directory to a safe place, and start it with an empty one. If a group stays without a leader, and \
-                 to recover its messages, follow \"A diverged node\" in docs/recovery/runbook.md",
+                "if most replicas of a group have diverged, empty no node. Otherwise wait until no node has a \
+                 reverted disk, stop this one, move its data directory to a safe place, and start it with an empty \
+                 one. In both cases, follow \"A diverged node\" in docs/recovery/runbook.md to recover its messages",
             ),
             Condition::Corrupt => (
                 "running on a corrupt store",

@@ -35,7 +35,7 @@ pub struct ClusterRecord {
     pub copies: Option<u32>,
     /// The metadata leader's decisions.
     pub placement: PlacementRecord,
-    /// The last recovery of each shard that has had one, ordered by shard.
+    /// Each shard's last finished recovery and then its pending one, ordered by shard.
     pub recoveries: Vec<ShardRecovery>,
     /// When the cluster was formed.
     pub formed: UnixMillis,

@@ -9,7 +9,7 @@ use warren_types::tally::{Taken, Tally};
 use super::Queue;
 use super::stored::MigrationEntry;
 use crate::DeathReason;
-use crate::lane::{self, LaneId};
+use crate::lane::{self, GENERATION_POSITIONS, LaneId};
 
 impl Queue {
     /// Returns the counts of a migration, or `None` while they are being loaded.
@@ -67,7 +67,11 @@ impl Queue {
         self.lanes
             .iter()
             .filter(|lane| self.receives_backlog(lane.id))
-            .map(|lane| lane::stored(lane.tail()).0)
+            .map(|lane| match (lane.id, lane::stored(lane.tail())) {
+                (LaneId::DEFAULT, Position(last)) => last,
+                // After a shard's recovery, a new lane does not start at 1.
+                (_, Position(last)) => last % GENERATION_POSITIONS,
+            })
             .sum()
     }
 }

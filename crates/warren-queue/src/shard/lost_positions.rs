@@ -8,16 +8,13 @@ use warren_proto::shard::Op;
 use warren_types::{Generation, Position, QueueId};
 
 use super::HostLeader;
-use crate::lane::LaneId;
-
-/// The base-2 logarithm of the distance between the first positions of two generations.
-const GENERATION_BITS: u32 = 32;
+use crate::lane::{GENERATION_POSITIONS, LaneId};
 
 impl HostLeader {
     /// Adds the operations that advance the lanes of a record's messages. Their positions must not be predicted yet.
     pub(super) fn skip_lost_positions(&mut self, ops: &mut Vec<Op>) {
         let Generation(generation @ 1..) = Generation::of(self.config.term) else { return };
-        let up_to = Position(generation << GENERATION_BITS);
+        let up_to = Position(generation.saturating_mul(GENERATION_POSITIONS));
         for op in std::mem::take(ops) {
             if let Op::Enqueue(enqueue) = &op {
                 let mut last = None;

@@ -8,7 +8,8 @@ use warren_proto::operate::history::ParkMessages;
 use warren_proto::session::HomeFrame;
 use warren_queue::LeaderConfig;
 use warren_types::parking::ParkCause;
-use warren_types::{Generation, Message, QueueSettings};
+use warren_types::tally::Taken;
+use warren_types::{Generation, Message, QueueSettings, SessionPublish};
 
 use crate::delayed::delayed_publish;
 use crate::kit::*;
@@ -69,4 +70,21 @@ fn messages_that_are_parked_on_arrival_start_at_the_positions_of_their_generatio
         harness.flush();
     }
     assert_eq!(next_positions(&harness), [FIRST + 2]);
+}
+
+#[test]
+fn a_migration_does_not_count_the_skipped_positions_as_arrivals() {
+    let mut harness = recovered(QueueSettings { awaits_backlog: true, ..QueueSettings::default() });
+    let stored =
+        |harness: &mut Harness| harness.leader.tally(harness.now, &harness.directory, Q, 1).unwrap().stored;
+    assert_eq!(stored(&mut harness), 0);
+    harness.leader.record_taken(Q, 1, Taken::default(), 0);
+    let publish = SessionPublish {
+        queues: vec![Q],
+        message: message("old"),
+        is_backlog: true,
+        ..SessionPublish::default()
+    };
+    harness.frame(1, HomeFrame::Publish { first_seq: 1, messages: vec![publish; 2] });
+    assert_eq!((next_positions(&harness), stored(&mut harness)), (vec![FIRST + 2], 2));
 }
