@@ -16,7 +16,7 @@ use warren_types::{
 use super::confirms::Confirms;
 use super::inspect::{Inspection, check_keyed_queues, check_user, inspect, is_plain};
 use super::publish::check_reroute;
-use super::redrive::redrive_round;
+use super::redrive::Redrive;
 use super::reroute::RerouteOrder;
 use super::router::{Route, Router};
 use crate::access::Gate;
@@ -477,13 +477,17 @@ impl Publisher {
                     }
                     // Only MQTT clients have an identifier.
                     let has_trusted_id = properties.is_some() && !caller.client_id.is_empty();
-                    let round = properties.as_ref().map_or(0, |sent| redrive_round(caller, &route, sent));
+                    let redrive = properties.as_ref().and_then(|sent| Redrive::of(caller, &route, sent));
+                    let route = match &redrive {
+                        Some(redrive) => Arc::new(route.separating(&redrive.queues)),
+                        None => route,
+                    };
                     confirms.expect(
                         token,
                         route.targets.len(),
                         properties.filter(|_| route.changes_message()),
                     );
-                    distribute(&route, token, publish, has_trusted_id, round, hosts);
+                    distribute(&route, token, publish, has_trusted_id, redrive.as_ref(), hosts);
                     // Most batches go to a single host.
                     if let [(_, batch)] = hosts.as_mut_slice() {
                         batch.reserve(entries.len());
@@ -546,12 +550,16 @@ pub(super) fn distribute(
     token: PublishToken,
     publish: Publish,
     has_trusted_id: bool,
-    round: u32,
+    redrive: Option<&Redrive>,
     hosts: &mut Vec<HostBatch>,
 ) {
     for (host, mut message) in route.publishes_with_id(publish.message, has_trusted_id) {
         (message.is_mandatory, message.awaits_commit) = (publish.mandatory, publish.is_transactional);
-        message.round = round;
+        if let Some(redrive) =
+            redrive.filter(|redrive| message.queues.iter().any(|queue| redrive.queues.contains(queue)))
+        {
+            message.round = redrive.round;
+        }
         match hosts.iter_mut().find(|(known, _)| *known == host) {
             Some((_, batch)) => batch.push((token, message)),
             None => hosts.push((host, vec![(token, message)])),

@@ -51,6 +51,23 @@ impl Route {
         self.targets.iter().flat_map(|(_, queues)| queues).copied()
     }
 
+    /// Returns the same route, in which the queues of `apart` share no target with the others.
+    pub(super) fn separating(&self, apart: &[QueueId]) -> Self {
+        let extra_keys = self.extra_keys.clone();
+        let mut route =
+            Self { targets: Vec::new(), immediate_count: 0, holding_count: 0, extra_keys, ..*self };
+        for (place, (host, queues)) in self.targets.iter().enumerate() {
+            let parts: (Vec<QueueId>, Vec<QueueId>) =
+                queues.iter().copied().partition(|queue| apart.contains(queue));
+            for queues in <[_; 2]>::from(parts).into_iter().filter(|queues| !queues.is_empty()) {
+                route.targets.push((*host, queues));
+                route.immediate_count += usize::from(place < self.immediate_count);
+                route.holding_count += usize::from(place + self.holding_count >= self.targets.len());
+            }
+        }
+        route
+    }
+
     /// Returns the number of queues, apart from the transient ones of `node`.
     pub(crate) fn copies_beyond(&self, node: NodeId) -> usize {
         self.targets.iter().filter(|(host, _)| !host.is_on(node)).map(|(_, queues)| queues.len()).sum()

@@ -222,7 +222,7 @@ impl Client {
                 let number = first + expected.len() as u64;
                 let token = PublishToken { connection: self.caller.connection, channel, opening, number };
                 expected.push((token, route.targets.len(), route.changes_message().then_some(original)));
-                distribute(&route, token, publish, false, 0, &mut hosts);
+                distribute(&route, token, publish, false, None, &mut hosts);
             }
         }
         if let Some(publisher) = &mut self.publisher {
