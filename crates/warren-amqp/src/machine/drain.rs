@@ -33,7 +33,7 @@ pub(super) struct Drain {
     deadline: Option<Duration>,
     /// Set while publishes are still accepted.
     working: Option<Working>,
-    /// The deadline for the gets in flight. `None` once the wait for them has ended.
+    /// The deadline for the gets in flight. `None` before and after the wait for them.
     gets_until: Option<Duration>,
     /// The deadline for outstanding acks. `None` until the wait for them starts.
     acks_until: Option<Duration>,
@@ -86,7 +86,7 @@ impl Machine {
                     is_shutdown,
                     deadline,
                     working,
-                    gets_until: Some(latest),
+                    gets_until: None,
                     acks_until: None,
                     awaits_broker: false,
                     has_confirmed: false,
@@ -143,7 +143,7 @@ impl Machine {
         let would_retry =
             self.expects_confirms || self.connection.channels().any(|channel| channel.transactional);
         if unacknowledged == 0 || !would_retry || now >= working.until {
-            drain.working = None;
+            (drain.working, drain.gets_until) = (None, Some(now + WORK_GRACE_MAX));
             self.connection.start_drain();
         }
         drain.working.is_some()

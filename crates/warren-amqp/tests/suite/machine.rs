@@ -311,3 +311,19 @@ fn a_get_without_a_response_delays_a_drain_by_a_second() {
     assert_eq!(driver.expire(), ["AwaitStored"]);
     assert_eq!(driver.now, Duration::from_secs(1));
 }
+
+#[test]
+fn the_wait_for_a_get_begins_when_a_worker_has_finished() {
+    let mut driver = Driver::open();
+    driver.publish();
+    driver.send(1, calls::get(&s("q"), AckMode::Manual));
+    driver.steps();
+    let token = PublishToken { connection: ConnectionId(1), channel: C1, opening: 1, number: 1 };
+    driver.event(Event::Confirmed(vec![token]));
+    driver.event(got());
+    driver.send(1, calls::get(&s("q"), AckMode::Manual));
+    assert_eq!(driver.event(shutdown()), ["Request"]);
+    while driver.expire().is_empty() {}
+    // 250 ms for the worker, a second for its get, and 250 ms for its ack.
+    assert_eq!(driver.now, Duration::from_millis(1500));
+}
