@@ -69,6 +69,8 @@ pub enum LinkRequest {
     DeclareTemporary(String),
     /// Describes a queue. The reply is [`LinkReply::Queue`].
     DescribeQueue(String),
+    /// Like [`Self::DescribeQueue`], but for a declaration, which succeeds without counts if the queue is unavailable.
+    DescribeDeclared(String),
     /// Checks that consuming from this queue removes no messages.
     CheckBrowsable(String),
     /// Lists the bindings that differ only in their arguments. The reply is [`LinkReply::Bindings`].

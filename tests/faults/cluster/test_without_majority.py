@@ -2,7 +2,7 @@
 and what has become of it when there is one again."""
 
 import pytest
-from kit import amqp
+from kit import amqp, amqp10
 from kit.releases import small_cluster
 from kit.wait import eventually
 
@@ -41,6 +41,8 @@ def test_what_failed_without_a_majority_does_nothing_later(cluster):
     # Where the survivor leads a queue, it counts for as long as its lease lasts.
     eventually(lambda: counted("kept") == 0, "a declaration succeeds without a count", 30)
     assert [counted(queue) for queue in ("purged", "got", "kept")] == [0] * 3
+    with amqp10.Connection(survivor.address, timeout_s=90) as connection:
+        assert connection.login().session().manage("PUT", "/queues/kept", {"durable": True})[0] == 200
     # A connection that ends does not wait for the majority.
     owner.close()
     counter, purger, getter, publisher = (open_channel(survivor) for _ in range(4))

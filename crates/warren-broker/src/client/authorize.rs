@@ -113,7 +113,9 @@ impl Caller {
                 self.require(Access::Configure, Resource::Queue(generated_name.unwrap_or_default())).await
             }
             LinkRequest::CheckBrowsable(name) => self.require(Access::Read, Resource::Queue(name)).await,
-            LinkRequest::DescribeQueue(name) => self.require_any(Resource::Queue(name)).await,
+            LinkRequest::DescribeQueue(name) | LinkRequest::DescribeDeclared(name) => {
+                self.require_any(Resource::Queue(name)).await
+            }
             LinkRequest::ListBindings(BindingPath { source, destination, is_to_queue, .. }) => {
                 self.require_any(Resource::Exchange(source)).await?;
                 self.require_any(if *is_to_queue {

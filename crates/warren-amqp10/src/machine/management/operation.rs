@@ -56,7 +56,7 @@ impl Operation {
             }
             ("PUT", ["", "queues", queue]) => {
                 let declare = queue_declare(name(queue)?, body)?;
-                let find = link(LinkRequest::DescribeQueue(declare.name.clone()));
+                let find = link(LinkRequest::DescribeDeclared(declare.name.clone()));
                 (Self::FindQueue(declare), find)
             }
             ("DELETE", ["", "queues", queue]) => {
@@ -104,7 +104,7 @@ impl Operation {
             }
             (Self::DeclareQueue { status }, Ok(Reply::QueueDeclared { name, .. })) => {
                 *self = Self::DescribeQueue { status };
-                Ok(link(LinkRequest::DescribeQueue(name)))
+                Ok(link(LinkRequest::DescribeDeclared(name)))
             }
             (Self::DescribeQueue { status }, Ok(Reply::Link(LinkReply::Queue(details)))) => {
                 Err(Response::queue(status, *details))

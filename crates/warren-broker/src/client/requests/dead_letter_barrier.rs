@@ -81,7 +81,11 @@ impl DeadLetterBarrier {
             Request::Get(_) | Request::QueueDeclare(_) | Request::QueuePurge(_) | Request::QueueDelete(_) => {
                 self.take(broker)
             }
-            Request::Link(request) if matches!(**request, LinkRequest::DescribeQueue(_)) => self.take(broker),
+            Request::Link(request)
+                if matches!(**request, LinkRequest::DescribeQueue(_) | LinkRequest::DescribeDeclared(_)) =>
+            {
+                self.take(broker)
+            }
             Request::Link(_)
             | Request::ExchangeDeclare(_)
             | Request::ExchangeDelete(_)

@@ -22,6 +22,7 @@ use super::performed::{Effect, RequestResult};
 use crate::audit::Actor;
 use crate::client::caller::Caller;
 use crate::context::Broker;
+use crate::limits::troubles::conditions_of;
 use crate::session::ask::{LEADER_TIMEOUT, leader_counts, leader_timeout};
 
 /// How long the declaration of a new queue waits for its leader to start the expiry timer.
@@ -252,12 +253,22 @@ async fn redeclare(
     if no_wait && !spec.auto_delete {
         return Ok(no_wait_reply(caller, spec, request).await);
     }
+    counts_reply(spec, counts_unless_unavailable(&caller.broker, spec, request).await)
+}
+
+/// Returns the counts for an active declaration. They are 0 if the queue is unavailable, unless it is auto-delete.
+///
+/// # Errors
+/// Returns 541 if the leader does not respond in time, or 404 if the queue has been deleted.
+pub(super) async fn counts_unless_unavailable(
+    broker: &Broker,
+    spec: &QueueSpec,
+    request: SessionRequest,
+) -> Result<(u64, u32), AmqpError> {
     tokio::select! {
         biased;
-        counts = leader_counts(&caller.broker.sessions, spec, request, LEADER_TIMEOUT) => counts_reply(spec, counts),
-        () = wait_for_outage(&caller.broker, spec.host), if !spec.auto_delete => {
-            Ok(Some(empty_queue_reply(spec.name.to_string())))
-        }
+        counts = leader_counts(&broker.sessions, spec, request, LEADER_TIMEOUT) => counts,
+        () = wait_for_outage(broker, spec.host), if !spec.auto_delete => Ok((0, 0)),
     }
 }
 
@@ -280,7 +291,9 @@ fn is_available(broker: &Broker, host: QueueHost) -> bool {
             let replicas = broker.catalogue().read().shard(shard).map(|shard| shard.replicas.clone());
             let replicas = replicas.unwrap_or_default();
             let running = replicas.iter().filter(|node| {
-                broker.is_reachable(**node) && !broker.raft().halted_shards(**node).contains(&shard)
+                broker.is_reachable(**node)
+                    && !broker.raft().halted_shards(**node).contains(&shard)
+                    && conditions_of(broker, &broker.alarms, **node).of_running_replicas().is_sound()
             });
             !is_majority_lost(running.count(), replicas.len())
         }

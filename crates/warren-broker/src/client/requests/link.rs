@@ -28,7 +28,8 @@ pub(super) async fn perform(
         }
         LinkRequest::DeclareTemporary(_) => declare::declare(caller, temporary_queue(), generated_name).await,
         LinkRequest::CheckBrowsable(name) => check_browsable(caller, &name).await.into(),
-        LinkRequest::DescribeQueue(name) => describe(caller, &name).await.into(),
+        LinkRequest::DescribeQueue(name) => describe(caller, &name, false).await.into(),
+        LinkRequest::DescribeDeclared(name) => describe(caller, &name, true).await.into(),
         LinkRequest::ListBindings(path) => list_bindings(caller, &path).await.into(),
     }
 }
@@ -81,10 +82,13 @@ fn temporary_queue() -> QueueDeclare {
     }
 }
 
-async fn describe(caller: &Caller, name: &str) -> Result<Reply, AmqpError> {
+async fn describe(caller: &Caller, name: &str, is_declaration: bool) -> Result<Reply, AmqpError> {
     let (broker, spec) = (&caller.broker, find_queue(caller, name).await?);
     let request = SessionRequest::Info { queue: spec.id, uses: false, after_deaths: false };
-    let (messages, consumers) = leader_counts(&broker.sessions, &spec, request, LEADER_TIMEOUT).await?;
+    let (messages, consumers) = match is_declaration {
+        true => declare::counts_unless_unavailable(broker, &spec, request).await?,
+        false => leader_counts(&broker.sessions, &spec, request, LEADER_TIMEOUT).await?,
+    };
     let leader = match spec.host {
         QueueHost::Node(node, _) => Some(node),
         QueueHost::Shard(shard) => broker.leader_of(shard.into()),
