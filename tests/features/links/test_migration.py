@@ -306,6 +306,30 @@ def test_only_force_imports_guest_with_its_default_password(binary, old, new, na
 
 
 @pytest.mark.parametrize("old", ["warren"], indirect=True)
+def test_later_changes_reach_a_skipped_guest_and_an_identical_user(binary, old, new, name):
+    old.declare(name)
+    admin = {"user": "admin:strong"}
+    for side in old, new:
+        put_user(side, "admin", "strong", "administrator")
+    put_user(old, "same", "leaked", "administrator")
+    assert new.http("PUT", "/users/same", old.http("GET", "/users/same")[1])[0] == 201
+    assert new.http("DELETE", "/users/guest", **admin)[0] == 204
+    assert (
+        old.http("PUT", "/permissions/%2F/admin", dict.fromkeys(("configure", "write", "read"), ".*"))[0]
+        == 201
+    )
+    address, *options = place(old)
+    migrate(new, binary, "start", address.replace("guest:guest", "admin:strong"), *options, **admin)
+    put_user(old, "same", "rotated")
+    put_user(old, "guest", "strong", "administrator")
+    migrate(new, binary, "sync", **admin)
+    assert login_of(new, "same", **admin) == login_of(old, "same", **admin)
+    assert new.http("GET", "/permissions/%2F/guest", **admin)[0] == 200
+    assert new.http("DELETE", "/users/same", **admin)[0] == 204
+    assert "skipped or deleted here: same." in migrate(new, binary, "sync", "--force", **admin)
+
+
+@pytest.mark.parametrize("old", ["warren"], indirect=True)
 def test_a_migration_can_end_after_the_old_broker_is_lost(binary, old, new, name):
     old.declare(name)
     migrate(new, binary, "start", *place(old))

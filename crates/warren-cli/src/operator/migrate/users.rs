@@ -1,6 +1,6 @@
 //! Decides which of the old broker's users a migration imports. This module does no I/O.
 //!
-//! The migration replaces a user of this cluster only if it has imported that user, and nobody has changed it here since.
+//! The migration replaces a user of this cluster only if it was imported or identical, and nobody has changed it here since.
 //! It never creates `guest` with the default password. `--force` lifts both rules.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use super::text::{items, push_finding, text};
 /// The result of [`select`].
 #[derive(Debug, Default)]
 pub(super) struct UserSelection {
-    /// The fingerprints to record after the import: of the omitted definitions, and of each imported user's login.
+    /// The fingerprints to record after the import: of the omitted users, and of each imported user's login.
     pub(super) fingerprints: Vec<String>,
     pub(super) warnings: Vec<String>,
 }
@@ -31,6 +31,7 @@ pub(super) fn select(
     let local: BTreeMap<&str, &Value> = local.iter().map(|user| (text(user, "name"), user)).collect();
     let mut names: BTreeSet<String> = local.keys().map(|name| (*name).to_owned()).collect();
     let (mut selection, mut differing, mut skipped) = (UserSelection::default(), Vec::new(), Vec::new());
+    let mut restored = Vec::new();
     // The users precede their permissions.
     definitions.retain(|definition| {
         let Some(name) = definition.user() else { return true };
@@ -38,6 +39,7 @@ pub(super) fn select(
         let is_imported = match local.get(name) {
             _ if definition.kind != "users" => names.contains(name),
             Some(existing) if imported.contains(&login_fingerprint(existing)) => true,
+            Some(existing) if login_fingerprint(existing) == login_fingerprint(user) => true,
             Some(existing) => {
                 differing.extend((!is_same_login(existing, user)).then(|| name.to_owned()));
                 is_forced
@@ -46,13 +48,17 @@ pub(super) fn select(
                 skipped.push(name.to_owned());
                 false
             }
-            None => true,
+            None => {
+                restored.extend(definition.is_in(imported).then(|| name.to_owned()));
+                true
+            }
         };
-        if !is_imported {
-            selection.fingerprints.push(definition.fingerprint());
-        } else if definition.kind == "users" {
+        // Omitted permissions are not recorded, so that they follow if their user is imported later.
+        if definition.kind == "users" && is_imported {
             names.insert(name.to_owned());
             selection.fingerprints.push(login_fingerprint(user));
+        } else if definition.kind == "users" {
+            selection.fingerprints.push(definition.fingerprint());
         }
         is_imported
     });
@@ -68,6 +74,12 @@ pub(super) fn select(
         )
     };
     push_finding(&mut selection.warnings, what, &differing, advice);
+    push_finding(
+        &mut selection.warnings,
+        "These users are created, although they were skipped or deleted here",
+        &restored,
+        "Remove those that you do not need with `warren users delete`.",
+    );
     push_finding(
         &mut selection.warnings,
         "This user is not imported, because it has the default password",
