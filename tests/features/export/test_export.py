@@ -159,6 +159,12 @@ def test_an_unfinished_export_to_a_pipe_fails_its_import(vhost, cause):
     assert result == [1, count, count + 1] and "its export has not finished" in errors and count < LONG
 
 
+def test_an_export_that_cannot_start_fails_its_import(vhost):
+    done = vhost.pipe("export", vhost.declare().name, "-", "--ca", "/missing")
+    status, *_, errors = vhost.load("jobs", done.stdout)
+    assert done.returncode != 0 and status == 1 and "its export has not finished" in errors
+
+
 def test_an_output_that_fails_leaves_no_file_and_overwrites_none(vhost, file):
     fill(vhost)
 

@@ -200,16 +200,37 @@ def test_the_queues_of_the_broker_and_of_a_connection_are_refused(vhost):
     assert vhost.load("amq.rabbitmq.delayed.later", line)[0] == 4
 
 
-def test_ctrl_c_reports_the_line_to_continue_from(vhost):
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM], ids=["SIGINT", "SIGTERM"])
+def test_ctrl_c_reports_the_line_to_continue_from(vhost, number):
     queue, lines = vhost.declare(), lines_of(vhost, "a", "b", "c")
     process = vhost.start("import", "jobs", "-")
     process.stdin.write(lines[0] + lines[1])
     process.stdin.flush()
     eventually(lambda: queue.ready() == 2, "the lines of an idle pipe are imported")
-    process.send_signal(signal.SIGINT)
+    process.send_signal(number)
     assert process.wait() == 1
     output, errors = process.communicate()
     assert output.startswith(b"Imported 2 messages") and b"--from-line 3" in errors
+    assert b"needs the same input" in errors
+
+
+def test_a_stop_is_reported_even_if_stdout_fails(vhost):
+    vhost.declare()
+    with open("/dev/full", "wb") as full:
+        command = vhost.command("queues", "import", "jobs", "-")
+        done = subprocess.run(command, input=b"{\n", stdout=full, stderr=subprocess.PIPE, check=False)
+    assert done.returncode == 1 and b"stopped at line 1" in done.stderr
+
+
+def test_the_payload_of_a_message_with_a_brokers_timestamp_can_be_edited(binary, tmp_path):
+    cluster = small_cluster(binary, tmp_path, 1)
+    cluster.nodes[0].options += ["--set-header-timestamp", "overwrite"]
+    with cluster:
+        vhost = ExportVhost(cluster.nodes[0], "stamped").create()
+        (line,) = lines_of(vhost, "broken")
+        assert vhost.load(vhost.declare().name, edited(line, payload="fixed"))[:2] == (0, 1)
+        (before,), (after,) = parse(line), parse(vhost.export("jobs"))
+        assert (after["payload"], after["original"]) == ("fixed", before["original"])
 
 
 def start_import(vhost, queue, lines):

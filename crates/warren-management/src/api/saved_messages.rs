@@ -34,7 +34,10 @@ pub(super) fn describe_message(unshipped: admin::UnshippedMessage) -> UnshippedM
         original: unshipped.original.map(|original| OriginalMessage {
             format: original.message.format.0,
             properties_base64: STANDARD.encode(&original.message.properties),
-            body_base64: STANDARD.encode(&original.message.body),
+            body_base64: match original.message.format.is_stamped() {
+                true => String::new(),
+                false => STANDARD.encode(&original.message.body),
+            },
             cut_offset: unshipped.cut_offset,
         }),
     }
@@ -50,7 +53,7 @@ pub(super) fn read_message(saved: UnshippedMessage) -> Result<ReplayMessage, Str
     };
     let original = saved.original.as_ref();
     let properties = original.map_or(&saved.properties_base64, |original| &original.properties_base64);
-    let body = match original {
+    let body = match original.filter(|original| has_own_body(original)) {
         Some(original) => decode("body_base64", &original.body_base64)?,
         None => read_payload(saved.payload, &saved.payload_encoding)?,
     };
@@ -68,6 +71,11 @@ pub(super) fn read_message(saved: UnshippedMessage) -> Result<ReplayMessage, Str
         due_at: saved.due_at.map(UnixMillis),
         cut_offset: original.map_or(0, |original| original.cut_offset),
     })
+}
+
+/// Whether the stored body differs from the line's `payload`.
+pub(super) fn has_own_body(original: &OriginalMessage) -> bool {
+    !MessageFormat(original.format).has_plain_body()
 }
 
 pub(super) fn read_payload(payload: String, encoding: &str) -> Result<Vec<u8>, String> {

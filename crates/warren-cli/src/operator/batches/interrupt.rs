@@ -1,4 +1,4 @@
-//! Lets Ctrl-C stop a command between two of its requests, so that it can report what it has done.
+//! Lets Ctrl-C or SIGTERM stop a command between two of its requests, so that it can report what it has done.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,12 +11,13 @@ const KILLED: i32 = 130;
 
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Runs a command that polls [`is_interrupted`]. A second Ctrl-C ends the process at once.
+/// Runs a command that polls [`is_interrupted`]. A second signal ends the process at once.
 pub(crate) fn interruptible(command: impl FnOnce() -> Result<(), Failure> + Send) -> Result<(), Failure> {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_io().build() else {
         return command();
     };
-    let Ok(mut interrupts) = runtime.block_on(async { signal(SignalKind::interrupt()) }) else {
+    let signals = async { (signal(SignalKind::interrupt()), signal(SignalKind::terminate())) };
+    let (Ok(mut interrupts), Ok(mut terminations)) = runtime.block_on(signals) else {
         return command();
     };
     let (done, mut result) = tokio::sync::oneshot::channel();
@@ -30,6 +31,7 @@ pub(crate) fn interruptible(command: impl FnOnce() -> Result<(), Failure> + Send
                         return result.unwrap_or_else(|_| Err(Failure::Failed("the command has crashed".to_owned())));
                     }
                     _ = interrupts.recv() => {}
+                    _ = terminations.recv() => {}
                 }
                 if IS_INTERRUPTED.swap(true, Ordering::Relaxed) {
                     std::process::exit(KILLED);

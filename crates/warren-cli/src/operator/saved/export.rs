@@ -20,6 +20,8 @@ use crate::operator::queue_target::QueueTarget;
 use crate::private_file::make_private;
 use crate::raw_stdout::RawStdout;
 
+const LINE_END: &str = "}\n";
+
 /// The arguments of `warren queues export`.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArguments {
@@ -45,10 +47,10 @@ pub(crate) struct ExportArguments {
 /// Runs `warren queues export`.
 pub(crate) fn export(arguments: &ExportArguments) -> Result<(), Failure> {
     let ExportArguments { target, file, .. } = arguments;
-    let api = connect(target)?;
     let mut output = Output::open(file)?;
     interruptible(|| {
-        let count = download(&api, arguments, &mut output).inspect_err(|_| output.mark_unfinished())?;
+        let downloaded = connect(target).and_then(|api| download(&api, arguments, &mut output));
+        let count = downloaded.inspect_err(|_| output.mark_unfinished())?;
         let summary =
             format!("Exported {} from {}", pluralize(count, "message"), escaped(&target.description()));
         match output {
@@ -57,8 +59,12 @@ pub(crate) fn export(arguments: &ExportArguments) -> Result<(), Failure> {
                 let result = json!({ "file": path.to_string_lossy(), "messages": count });
                 target.connection.print(result, |_: Value| format!("{summary} to {}.\n", path.display()))
             }
-            Output::Stream(stream) => {
-                finish_stream(&stream).map_err(write_failure)?;
+            Output::Stream(stream, held) => {
+                stream
+                    .file()
+                    .write_all(&held)
+                    .and_then(|()| finish_stream(&stream))
+                    .map_err(write_failure)?;
                 eprintln!("{summary}.");
                 Ok(())
             }
@@ -154,8 +160,9 @@ impl Scheduled {
 
 enum Output {
     File(MessageFile),
-    /// Stdout, a named pipe or a device.
-    Stream(RawStdout),
+    /// Stdout, a named pipe or a device, and the end of the last line. That is held back, so that the output of a killed
+    /// export ends with an incomplete line.
+    Stream(RawStdout, Vec<u8>),
 }
 
 impl Output {
@@ -163,7 +170,7 @@ impl Output {
         if [STANDARD_STREAM, "/dev/stdout"].map(Path::new).contains(&path) {
             let stdout = RawStdout::open().map_err(write_failure)?;
             make_private(stdout.file());
-            return Ok(Self::Stream(stdout));
+            return Ok(Self::Stream(stdout, Vec::new()));
         }
         if !path
             .metadata()
@@ -172,29 +179,35 @@ impl Output {
             return MessageFile::create(path.to_owned()).map(Self::File);
         }
         let stream = OpenOptions::new().write(true).open(path).and_then(RawStdout::of);
-        stream.map(Self::Stream).map_err(|error| disk_error(path, &error))
+        stream.map(|stream| Self::Stream(stream, Vec::new())).map_err(|error| disk_error(path, &error))
     }
 
     fn is_terminal(&self) -> bool {
-        matches!(self, Self::Stream(stream) if stream.file().is_terminal())
+        matches!(self, Self::Stream(stream, _) if stream.file().is_terminal())
     }
 
     fn write(&mut self, mut lines: Vec<u8>, count: u64) -> Result<(), Failure> {
-        if self.is_terminal() {
-            lines = escape_json(&String::from_utf8_lossy(&lines)).into_bytes();
-        }
         match self {
             Self::File(file) => file.append_lines(lines, count),
-            Self::Stream(stream) => stream.file().write_all(&lines).map_err(write_failure),
+            Self::Stream(stream, _) if stream.file().is_terminal() => stream
+                .file()
+                .write_all(escape_json(&String::from_utf8_lossy(&lines)).as_bytes())
+                .map_err(write_failure),
+            Self::Stream(..) if lines.is_empty() => Ok(()),
+            Self::Stream(stream, held) => {
+                let end = lines.split_off(lines.len().saturating_sub(LINE_END.len()));
+                lines.splice(..0, std::mem::replace(held, end));
+                stream.file().write_all(&lines).map_err(write_failure)
+            }
         }
     }
 
     /// Makes an import of the output fail at its end, because a pipe's reader does not see this command's exit code.
     fn mark_unfinished(&self) {
-        if let Self::Stream(stream) = self
+        if let Self::Stream(stream, held) = self
             && !self.is_terminal()
         {
-            let _closed = stream.file().write_all(UNFINISHED);
+            let _closed = stream.file().write_all(&[held.as_slice(), UNFINISHED].concat());
         }
     }
 }
@@ -232,6 +245,16 @@ mod tests {
         // One of the exported twins is not due yet, so the second twin in this page is a third one.
         let second = summary(&[], &[(7, 50), (5, 50), (7, 50), (3, 50)]);
         assert_eq!(scheduled.remove_duplicates(b"a\nc\na\nb\n".into(), &second), (b"c\na\n".into(), 2));
+    }
+
+    #[test]
+    fn a_stream_ends_with_an_incomplete_line_after_each_page() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut output = Output::Stream(RawStdout::of(file.reopen().unwrap()).unwrap(), Vec::new());
+        for (page, written) in [("{1}\n{2}\n", "{1}\n{2"), ("", "{1}\n{2"), ("{3}\n", "{1}\n{2}\n{3")] {
+            output.write(page.into(), 0).unwrap();
+            assert_eq!(std::fs::read_to_string(file.path()).unwrap(), written);
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use warren_api::{QueueImportResult, Table, UnshippedMessage};
 use warren_broker::admin::{Imported, ReplayMessage, properties_table, readable_body};
 
 use crate::api::ApiRequest;
-use crate::api::saved_messages::{decode, read_message, read_payload};
+use crate::api::saved_messages::{decode, has_own_body, read_message, read_payload};
 use crate::error::ApiError;
 use crate::field_table;
 use crate::offload::offload;
@@ -56,7 +56,10 @@ fn read_line(line: Vec<u8>) -> Result<ReplayMessage, String> {
     drop(line);
     let shown = std::mem::take(&mut saved.properties);
     let exact = decode("properties_base64", &saved.properties_base64)?;
-    let has_original = saved.original.as_ref().is_some_and(|original| !original.body_base64.is_empty());
+    let has_original = saved
+        .original
+        .as_ref()
+        .is_some_and(|original| has_own_body(original) && !original.body_base64.is_empty());
     let payload =
         has_original.then(|| read_payload(std::mem::take(&mut saved.payload), &saved.payload_encoding));
     let saved = read_message(saved)?;
