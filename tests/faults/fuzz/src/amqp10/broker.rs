@@ -89,14 +89,16 @@ impl Broker {
             LinkRequest::CheckTarget { .. } | LinkRequest::CheckBrowsable(_) => return Reply::Done,
             LinkRequest::DeclareTemporary(_) => return declared(),
             LinkRequest::ListBindings(_) => LinkReply::Bindings(vec![FieldTable::default()]),
-            LinkRequest::DescribeQueue(_) => LinkReply::Queue(Box::new(QueueDetails {
-                spec: spec(),
-                queue_type,
-                messages: 1,
-                consumers: 1,
-                leader: None,
-                replicas: Vec::new(),
-            })),
+            LinkRequest::DescribeQueue(_) | LinkRequest::DescribeDeclared(_) => {
+                LinkReply::Queue(Box::new(QueueDetails {
+                    spec: spec(),
+                    queue_type,
+                    messages: 1,
+                    consumers: 1,
+                    leader: None,
+                    replicas: Vec::new(),
+                }))
+            }
             LinkRequest::Consume { .. } => {
                 self.last_id += 1;
                 let (subscription, is_stream) =
