@@ -73,16 +73,19 @@ pub(crate) fn import(ImportArguments { from_line, target, file }: &ImportArgumen
             "uncertain_until_line": stop.as_ref().and_then(|stop| stop.uncertain_until),
         });
         let queue = escaped(&target.description());
-        let printed = target
-            .connection
-            .print(result, |_: Value| format!("Imported {} into {queue}.\n", pluralize(imported, "message")));
-        stop.map_or(printed, |stop| {
+        // This comes first, because the process exits if stdout fails.
+        if let Some(stop) = &stop {
             eprintln!("{}", stop.describe());
             if lines.progress().1.is_none() {
-                eprintln!("note: that needs the same input. A new export may number its lines differently, so save it in a file");
+                eprintln!(
+                    "note: that needs the same input, and a new export may number its lines differently"
+                );
             }
-            Err(stop.failure)
-        })
+        }
+        target.connection.print(result, |_: Value| {
+            format!("Imported {} into {queue}.\n", pluralize(imported, "message"))
+        })?;
+        stop.map_or(Ok(()), |stop| Err(stop.failure))
     })
 }
 
