@@ -265,8 +265,8 @@ def put_user(side, user, password, tags=""):
     assert side.http("PUT", f"/users/{user}", {"password": password, "tags": tags})[0] in (201, 204)
 
 
-def login_of(side, user, **options):
-    found = side.http("GET", f"/users/{user}", **options)[1]
+def login_of(side, name, **options):
+    found = side.http("GET", f"/users/{name}", **options)[1]
     return found["password_hash"], found["tags"]
 
 

@@ -54,8 +54,8 @@ def test_the_timeline_shows_names_as_text_and_filters_them(desk, hostile, nodes)
     assert http(nodes[1], "DELETE", f"/queues/{vhost}/{name}/contents")[0] == 204
     desk.open(f"queues/{vhost}/{name}", MARKUP).get_by_role("link", name="Recent events").click()
     rows = desk.page.get_by_role("region", name="timeline").locator("tbody tr")
-    expect(rows.first).to_contain_text(f"Queue '{MARKUP}' purged")
-    expect(rows.first).to_contain_text(SCRIPT)
+    # On a busy machine, a change of the queue's leader may be newer.
+    expect(rows.filter(has_text=f"Queue '{MARKUP}' purged")).to_contain_text(SCRIPT)
     page = desk.open("timeline", "Timeline")
     page.get_by_label("kind").select_option("restart")
     expect(rows.locator("td.c-kind")).to_have_text(["Restart"] * len(nodes))
