@@ -40,6 +40,9 @@ subscriber.on("message", (_topic, payload) => {
 subscriber.once("connect", async () => {
   await subscriber.subscribeAsync(topic, { qos: 1 });
   subscriber.on("connect", () => console.log("connected again"));
+  // A message can arrive before its PUBACK, so the connection can close while the first half is unconfirmed.
+  const closed = new Promise((resolve) => subscriber.once("close", resolve));
   await publish(0, half);
-  subscriber.once("close", () => publish(half, Number(count)));
+  await closed;
+  await publish(half, Number(count));
 });
