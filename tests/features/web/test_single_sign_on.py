@@ -97,10 +97,16 @@ def page(window, site):
     return opened.page
 
 
-def sign_in(page, button, account):
+def return_to_ui(page, site, button):
+    """Clicks a button of the provider. Unlike `goto`, a click does not wait for the page that it loads."""
+    page.get_by_role("button", name=button).click()
+    page.wait_for_url(f"{site.ui}**")
+
+
+def sign_in(page, site, button, account):
     page.get_by_role("button", name=button).click()
     page.get_by_label("Account").fill(account)
-    page.get_by_role("button", name="Sign in").click()
+    return_to_ui(page, site, "Sign in")
 
 
 def whoami(page, site):
@@ -112,9 +118,7 @@ def whoami(page, site):
 def test_login_refresh_and_logout(page, site, button):
     page.clock.install()
     page.goto(f"{site.ui}#/queues")
-    sign_in(page, button, "alice")
-    # Unlike `goto`, a click does not wait for the page that it loads.
-    page.wait_for_url(f"{site.ui}**")
+    sign_in(page, site, button, "alice")
     # If the login fails, this shows the error of the UI or of the provider.
     expect(page.locator("body")).to_contain_text("Log out alice")
     expect(page.get_by_role("heading", level=1, name="Queues")).to_be_visible()
@@ -141,11 +145,11 @@ def test_login_refresh_and_logout(page, site, button):
 
 def test_a_user_without_a_tag_gets_the_reason_and_can_switch_accounts(page, site):
     page.goto(site.ui)
-    sign_in(page, PUBLIC, "bob")
+    sign_in(page, site, PUBLIC, "bob")
     expect(page.get_by_role("alert")).to_contain_text("needs one of the tags management")
     page.get_by_role("button", name="Use another account").click()
-    page.get_by_role("button", name="Sign out").click()
-    sign_in(page, PUBLIC, "alice")
+    return_to_ui(page, site, "Sign out")
+    sign_in(page, site, PUBLIC, "alice")
     expect(page.get_by_role("button", name="Log out alice")).to_be_visible()
 
 
@@ -156,7 +160,7 @@ def test_a_response_with_the_wrong_state_or_an_error_is_refused(page, site):
     page.goto(f"{site.ui}js/oidc-oauth/login-callback.html?code=c&state=other")
     expect(page.get_by_role("alert")).to_contain_text("not started in this tab")
     page.get_by_role("button", name=PUBLIC).click()
-    page.get_by_role("button", name="Cancel").click()
+    return_to_ui(page, site, "Cancel")
     expect(page.get_by_role("alert")).to_have_text("The provider refused the login: <b>cancelled</b>")
 
 
@@ -182,8 +186,7 @@ def test_a_portal_on_another_site_can_post_a_token(page, site, claims, text):
     site.portal.write_text(form)
     page.goto(site.ui)
     page.get_by_role("button", name="Log in with portal").click()
-    page.get_by_role("button", name="Open").click()
-    page.wait_for_url(f"{site.ui}**")
+    return_to_ui(page, site, "Open")
     expect(page.get_by_text(text)).to_be_visible()
 
 
