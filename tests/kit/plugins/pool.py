@@ -3,8 +3,10 @@
 import os
 import shutil
 import subprocess
+import zlib
 
 import pytest
+from xdist.scheduler import LoadFileScheduling
 
 from ..cluster import ROOT, find_binary
 from .selection import NAMED_ONLY, named_paths
@@ -15,6 +17,25 @@ WORKERS_PER_CORE = 3
 WORKERS_MAX = 24
 # These suites have the longest files. They start first, so that no worker is left alone with one at the end.
 LONGEST_SUITES = ("cluster", "upgrade", "standby", "links", "history", "web", "deploy", "interop")
+# Each browser runs in a session of its own, and Linux shares the CPU equally between sessions. A browser in
+# every worker would starve the one session that has all workers and their nodes.
+CORES_PER_BROWSER = 2
+BROWSER_TESTS = ("tests/features/web/", "tests/protocols/stomp/test_browser.py")
+
+
+class Scheduling(LoadFileScheduling):
+    """Hands out the browser tests in a few large pieces, which limits the number of browsers."""
+
+    def _split_scope(self, nodeid: str) -> str:
+        file = super()._split_scope(nodeid)
+        if not file.startswith(BROWSER_TESTS):
+            return file
+        browsers = max(1, len(os.sched_getaffinity(0)) // CORES_PER_BROWSER)
+        return f"browser {zlib.crc32(file.encode()) % browsers}"
+
+
+def pytest_xdist_make_scheduler(config, log):
+    return Scheduling(config, log) if config.getoption("--dist") == "loadfile" else None
 
 
 @pytest.hookimpl(tryfirst=True)
