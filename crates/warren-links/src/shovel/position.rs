@@ -172,6 +172,10 @@ impl<'a> Position<'a> {
             || (is_stream && self.may_be_stream && self.progress.borrow().resume.is_some())
     }
 
+    pub(super) fn may_be_stream(&self) -> bool {
+        self.may_be_stream
+    }
+
     /// Whether the shovel reads every message of a stream, so that offsets count its messages.
     pub(super) fn reads_whole_stream(&self) -> bool {
         let has_offset = self.definition.consumer_arguments.contains_key(STREAM_OFFSET);

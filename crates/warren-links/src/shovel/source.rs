@@ -4,7 +4,7 @@ use warren_types::FieldTable;
 
 use super::addresses::Attachment;
 use super::countdown::Countdown;
-use super::cursor::STREAM_OFFSET;
+use super::cursor::{Anchor, STREAM_OFFSET};
 use super::definition::{Definition, Source};
 use super::ends::ensure_queue;
 use super::exchange_queue::ExchangeQueue;
@@ -57,9 +57,9 @@ async fn start<'a>(
     let probe = Probe { cluster, identity: &shovel.identity, definition: &shovel.definition };
     // This precedes the shovel's own connection, because the broker may allow only one.
     let missing = Box::pin(position.find_missing_marker(&probe)).await?;
-    let mut opened = consume(shovel, cluster, count, position).await;
+    let mut opened = consume(shovel, cluster, count, position, missing).await;
     if opened.as_ref().is_err_and(|error| position.forget_if_refused(error)) {
-        opened = consume(shovel, cluster, count, position).await;
+        opened = consume(shovel, cluster, count, position, missing).await;
     }
     let mut source = opened?;
     // A shovel that has nothing left to move has no consumer.
@@ -78,13 +78,14 @@ async fn consume<'a>(
     cluster: &'a Cluster,
     count: &mut Countdown,
     position: &mut Position<'_>,
+    missing_marker: Option<Anchor>,
 ) -> Result<ConnectedSource<'a>, ClientError> {
     let Shovel { definition, identity, .. } = shovel;
     if let Source::Address(address) = &definition.source {
         let needed = count.remaining().or(definition.delete_after.messages());
         let arguments = position.consumer_arguments().await?;
         let (prefetch, window) = prefetch(definition, needed, &arguments);
-        let attachment = Attachment::source(
+        let mut attachment = Attachment::source(
             definition,
             &shovel.name,
             address,
@@ -92,6 +93,10 @@ async fn consume<'a>(
             &arguments,
             position.has_read_stream(),
         );
+        // This consumer only proves that the source exists. A queue that ignores the offset must keep its messages.
+        if missing_marker.is_some() && position.may_be_stream() {
+            attachment = attachment.unsettled();
+        }
         let (end, uri) = attachment.open(cluster, identity).await?;
         count.initialize(definition.delete_after, 0);
         let end = ShovelEnd::new(Protocol::Amqp10(Box::new(end)));
