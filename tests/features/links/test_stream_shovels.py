@@ -13,6 +13,7 @@ from kit.wait import eventually
 
 from . import places
 from .migration_brokers import IS_LIVE, amqp_client, stream_client
+from .offset_relay import OffsetIgnoringRelay
 from .places import end
 
 STREAM = {"x-queue-type": "stream"}
@@ -451,17 +452,65 @@ def test_a_shorter_stream_is_recognized_despite_a_filter(near, source):
     shovel.expect(b"a")
 
 
+def replace_stream_by_queue(shovel):
+    shovel.far.declare("out", STREAM)
+    shovel.publish(b"old")
+    shovel.start()
+    shovel.interrupt()
+    shovel.far.delete("queues", "out")
+    shovel.far.declare("out")
+    shovel.options["src_consumer_args"] = {"x-priority": 1}
+
+
+@contextlib.contextmanager
+def ignoring_offsets(shovel):
+    with contextlib.closing(OffsetIgnoringRelay(shovel.far.side.cluster.nodes[0].address)) as relay:
+        shovel.source["uri"] = f"amqp://guest:guest@127.0.0.1:{relay.port}/{shovel.name}"
+        yield relay
+
+
 @pytest.mark.parametrize("broker", ["there", "rabbit43"] if IS_LIVE else ["there"])
 def test_checking_a_stream_that_has_become_a_queue_consumes_nothing(request, near, name, broker):
     with places.vhost(request.getfixturevalue(broker), name) as far:
-        shovel = Shovel(near, (far, far.uri), "amqp10", ack_mode="no-ack", reconnect_delay=1)
-        far.declare("out", STREAM)
-        shovel.publish(b"old")
-        shovel.start()
-        shovel.interrupt()
-        far.delete("queues", "out")
-        far.declare("out")
+        shovel = Shovel(near, (far, far.uri), "amqp10", ack_mode="no-ack")
+        replace_stream_by_queue(shovel)
         shovel.publish(b"a", b"b", b"c")
-        shovel.options["src_consumer_args"] = {"x-priority": 1}
         shovel.start()
         shovel.expect(b"a", b"b", b"c")
+
+
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_checking_a_queue_that_ignores_the_offset_consumes_nothing(near, source):
+    shovel = Shovel(near, source, "amqp10", ack_mode="no-ack")
+    replace_stream_by_queue(shovel)
+    shovel.publish(b"a", b"b", b"c")
+    with ignoring_offsets(shovel) as relay:
+        shovel.start()
+        shovel.expect(b"a", b"b", b"c")
+        assert relay.filters
+
+
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_reading_the_tail_of_a_queue_that_ignores_the_offset_consumes_nothing(near, source):
+    shovel = Shovel(near, source, "amqp10")
+    replace_stream_by_queue(shovel)
+    with ignoring_offsets(shovel) as relay:
+        near.shovel(shovel.name, shovel.source, end(f"amqp:///{shovel.name}", "in"), **shovel.options)
+        eventually(relay.tail_readers, "the shovel looks for the end of its silent stream")
+        shovel.publish(b"a", annotations={"x-stream-offset": 7})
+        eventually(lambda: any(relay.tail_readers()), "that consumer receives the message")
+        shovel.publish(b"b")
+        assert {one.body for one in near.take("in", 2)} == {b"a", b"b"}
+
+
+@each_protocol
+@pytest.mark.parametrize("source", ["remote"], indirect=True)
+def test_a_shovel_starts_after_a_last_chunk_that_exceeds_its_prefetch(near, source, protocol):
+    shovel = Shovel(near, source, protocol)
+    with stream_client(shovel.far) as client:
+        client.publisher(client.create("out")).store(*[message(b"old")] * 1000)
+    shovel.start()
+    shovel.interrupt()
+    shovel.publish(b"a")
+    shovel.start()
+    shovel.expect(b"a")

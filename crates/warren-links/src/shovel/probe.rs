@@ -69,11 +69,19 @@ impl Probe<'_> {
         let mut reader = self.open(AMQPValue::LongString("last".into())).await?;
         reader.never_stall();
         let mut deadline = Instant::now() + if is_empty { QUIET } else { FIRST_DELIVERY_TIMEOUT };
-        let (mut tail, mut stop_at) = (None, None);
+        let (mut tail, mut stop_at, mut prefetch) = (None, None, PREFETCH);
         while let Ok(delivery) = timeout_at(deadline, reader.next_delivery()).await {
             let Some(delivery) = delivery? else { break };
             let Some(last) = Anchor::of(&delivery.message) else { break };
-            reader.ack(delivery.tag, false);
+            match reader.protocol {
+                // Only a stream accepts this consumer.
+                Protocol::Amqp091(_) => reader.ack(delivery.tag, false),
+                // A queue may ignore the offset, and its messages may have offsets too. An ack would delete one.
+                Protocol::Amqp10(_) => {
+                    prefetch = prefetch.saturating_add(1);
+                    reader.set_prefetch(prefetch);
+                }
+            }
             tail = Some((tail.map_or(last, |(first, _)| first), last));
             let now = Instant::now();
             deadline = (now + QUIET).min(*stop_at.get_or_insert(now + READ_TIMEOUT));
