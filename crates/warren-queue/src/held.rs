@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use warren_types::spare::release_spare;
 use warren_types::{Position, PositionRange, SubscriptionId};
 
 use crate::lane::LaneId;
@@ -155,9 +156,7 @@ impl<T: Copy> Held<T> {
             self.ring.retain(|(_, value)| value.is_some());
             self.tombstones = 0;
         }
-        if self.ring.is_empty() && self.ring.capacity() > 4096 {
-            self.ring = VecDeque::new();
-        }
+        release_spare(&mut self.ring);
     }
 }
 

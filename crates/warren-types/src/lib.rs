@@ -30,6 +30,7 @@ pub mod scalar;
 pub mod server_named;
 mod settings;
 pub mod size;
+pub mod spare;
 pub mod stream;
 pub mod syntax;
 pub mod table;

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use warren_types::spare::release_spare;
 use warren_types::{DeliveryRef, DeliveryTag};
 
 /// Which deliveries a settlement covers.
@@ -180,6 +181,7 @@ impl Ledger {
         if self.entries.len() > 2 * self.unsettled + COMPACTION_THRESHOLD {
             self.entries.retain(|entry| entry.held != EntryState::Settled);
         }
+        release_spare(&mut self.entries);
     }
 
     /// Returns the references of the deliveries with the given tags, so that a commit can settle them.

@@ -188,6 +188,10 @@ impl Queue {
         let served = self.consumers.serve(|_, consumer| {
             is_first_in_outbox = consumer.outbox.is_empty();
             auto_ack = consumer.auto_ack;
+            if is_first_in_outbox {
+                // The frame waits until the client reads, and with many queues it often has only this delivery.
+                consumer.outbox.reserve_exact(1);
+            }
             consumer.outbox.push(delivery(ready, acquired_count));
             consumer.uncommitted.extend(uncommitted);
             size

@@ -2,6 +2,7 @@
 //! them to consumers.
 
 use warren_proto::shard::Op;
+use warren_types::spare::release_spare;
 use warren_types::{Message, Position, UnixMillis};
 
 use super::policy::NO_EXPIRY;
@@ -63,6 +64,11 @@ impl Queue {
                 None => arrivals.detach(&mut lane.window, |ready| (ready.position, &mut ready.message)),
             }
         }
+    }
+
+    /// Frees the places of the messages that have left the cache.
+    pub(crate) fn release_spare_memory(&mut self) {
+        self.lanes.iter_mut().for_each(|lane| release_spare(&mut lane.window));
     }
 
     /// Counts a message that was accepted into `lane` until its record is applied. Returns true if the queue must be

@@ -240,7 +240,7 @@ impl Lane {
         if let Some(first) = self.window.front() {
             self.loaded_to = before(first.position);
         }
-        for ready in self.window.drain(..) {
+        for ready in std::mem::take(&mut self.window) {
             cache.remove(size_of(&ready.message));
         }
         for (position, ready) in std::mem::take(&mut self.requeued) {

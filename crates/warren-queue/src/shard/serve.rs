@@ -94,6 +94,7 @@ impl HostLeader {
             queue.enforce_limits(&mut self.cache);
         }
         queue.detach_arrivals();
+        queue.release_spare_memory();
         queue.sample(now);
         queue.update_capacity(now);
         if queue.lanes.waits_for_mark() || queue.needs_mark_ahead() {
