@@ -137,6 +137,9 @@ impl QueuedKeys {
             }
             released.push(record);
         }
+        if self.key_owners.capacity() > 4 * self.key_owners.len() + 32 {
+            self.key_owners.shrink_to(2 * self.key_owners.len());
+        }
     }
 
     fn first_at_or_after(&self, position: Position) -> Option<Position> {
@@ -228,5 +231,22 @@ impl Queue {
             }
         }
         released
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_keys_return_their_memory() {
+        let mut keys = QueuedKeys::default();
+        for number in 1..=10_000_u64 {
+            let key = Bytes::copy_from_slice(&number.to_be_bytes());
+            keys.load(KeyRecord { message: Position(number), expires: UnixMillis(0), key }, Position(number));
+        }
+        keys.release(PositionRange { first: Position(1), last: Position(9_999) }, &mut Vec::new());
+        assert_eq!(keys.key_owners.len(), 1);
+        assert!(keys.key_owners.capacity() < 100);
     }
 }

@@ -152,8 +152,7 @@ impl Queue {
         }
         // Readers load chunks from the store, which splits them on another thread.
         if stream.readers.is_empty() || message.format.is_for_streams() {
-            stream.recent.clear();
-            stream.recent_bytes = 0;
+            (stream.recent, stream.recent_bytes) = Default::default();
             return;
         }
         stream.recent_bytes += size_of(&message);
@@ -200,6 +199,9 @@ impl Queue {
     pub(crate) fn stop_reading(&mut self, key: ConsumerKey) {
         if let Some(stream) = self.schedule.stream_mut() {
             stream.readers.remove(&key);
+            if stream.readers.is_empty() {
+                (stream.recent, stream.recent_bytes) = Default::default();
+            }
         }
     }
 

@@ -3,10 +3,12 @@
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 use bytes::Bytes;
-use warren_proto::session::HomeFrame;
+use warren_proto::session::{HomeFrame, StreamOffset, Subscribe};
 use warren_proto::shard::{AppliedRecord, Record};
 use warren_queue::{Input, LeaderConfig};
-use warren_types::{Message, NodeId, QueueHost, QueueId, SessionPublish};
+use warren_types::{
+    Message, NodeId, QueueHost, QueueId, QueueSettings, SessionPublish, StreamSettings, SubscriptionId,
+};
 
 use crate::kit::*;
 
@@ -57,6 +59,22 @@ fn a_backlog_that_fills_its_record_is_not_copied() {
     let mut harness = leader(config());
     let record = commit(&mut harness, &[(UNREAD, 200); 10]);
     assert!(!record.is_unique());
+}
+
+#[test]
+fn a_stream_releases_its_recent_messages_with_its_last_reader() {
+    let mut directory = Directory::with([1]);
+    let settings = QueueSettings { stream: Some(StreamSettings::default()), ..QueueSettings::default() };
+    directory.settings.insert(Q, settings.into());
+    let mut harness = Harness::with(config(), directory);
+    harness.attach(1, 1, 1);
+    harness
+        .frame(1, HomeFrame::Subscribe(Subscribe { offset: Some(StreamOffset::Next), ..consumer(1, 100) }));
+    let record = commit(&mut harness, &[(Q, 200); 10]);
+    assert_eq!(harness.take_deliveries(1, 1).len(), 10);
+    assert!(!record.is_unique());
+    harness.frame(1, HomeFrame::Unsubscribe { subscription: SubscriptionId(1) });
+    assert!(record.is_unique());
 }
 
 #[test]
