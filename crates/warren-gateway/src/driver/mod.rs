@@ -38,6 +38,8 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the socket of a blocked publisher is checked for a close.
 const HANG_UP_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a connection keeps the buffers of a burst. A busy one would otherwise allocate them for every write.
+const RELEASE_DELAY: Duration = Duration::from_secs(1);
 /// How long the remaining input of a blocked publisher that has gone may take. A command may wait for its publishes.
 const HANG_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -154,7 +156,7 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
 ) {
     let (start, mut transport, mut events) = (Instant::now(), Transport::new(stream, M::BUFFERS), Vec::new());
     let (mut timer, mut now) = (pin!(sleep_until(start + NO_DEADLINE)), (Duration::ZERO, wall_clock()));
-    let (mut closing, mut give_up_at) = (None, None);
+    let (mut closing, mut give_up_at, mut release_at) = (None, None, None);
     'serve: loop {
         loop {
             if !events.is_empty() {
@@ -178,10 +180,15 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
         if let Some(entry) = session.entry() {
             entry.set_unwritten_bytes(transport.unwritten_bytes() + session.queued_bytes());
         }
+        if release_at.take_if(|at: &mut Duration| *at <= now.0).is_some() {
+            transport.release_output();
+            events.shrink_to_fit();
+        }
+        release_at = release_at.or(transport.has_grown.then_some(now.0 + RELEASE_DELAY));
         // Only move the timer to an earlier time. Otherwise every packet would reset it, by extending the
         // keep-alive deadline.
         let next_check = session.is_blocked().then(|| now.0 + HANG_UP_INTERVAL).or(give_up_at);
-        let deadline = machine.deadline().into_iter().chain(next_check).min();
+        let deadline = machine.deadline().into_iter().chain(next_check).chain(release_at).min();
         if let Some(deadline) = deadline.map(|at| start + at).filter(|at| *at < timer.deadline()) {
             timer.as_mut().reset(deadline);
         }

@@ -21,6 +21,8 @@ const READ_MIN: usize = 512;
 const READ_MAX: usize = 64 * 1024;
 /// The maximum capacity of an output buffer that is kept for reuse once it is empty.
 const OUTPUT_REUSE_MAX_BYTES: usize = 1024;
+/// The size of the output from which its buffers are freed after a burst, however they are sized.
+const BURST_MIN_BYTES: usize = 32 * 1024;
 /// The initial size of the read buffer with [`Buffers::Retained`], which is also the minimum read size.
 const RETAINED_READ_MIN: usize = 2 * 1024;
 /// The sizes of frames that get a buffer of their own with [`Buffers::Retained`]. A client cannot make the server
@@ -65,6 +67,8 @@ pub(super) struct Transport<S> {
     /// The output that precedes `out`.
     pub(super) shared: SharedOutput,
     pub(super) out: BytesMut,
+    /// Whether the output buffers have grown for a burst.
+    pub(super) has_grown: bool,
     read_size: usize,
     small_reads: u8,
     can_read: bool,
@@ -88,6 +92,7 @@ impl<S: Wire + 'static> Transport<S> {
             next_frame_bytes: 0,
             shared: SharedOutput::default(),
             out: BytesMut::new(),
+            has_grown: false,
             read_size: if buffers == Buffers::Bulk { RETAINED_READ_MIN } else { READ_MIN },
             small_reads: 0,
             can_read: true,
@@ -187,6 +192,7 @@ impl<S: Wire + 'static> Transport<S> {
             }
             return Poll::Pending;
         }
+        self.has_grown |= shared_bytes + self.out.len() >= BURST_MIN_BYTES;
         let count = match self.can_write {
             true if shared_bytes == 0 => {
                 ready!(Pin::new(stream).poll_write(context, &self.out)).unwrap_or_default()
@@ -211,6 +217,14 @@ impl<S: Wire + 'static> Transport<S> {
         }
         (self.written, self.needs_flush) = (self.written + count as u64, true);
         Poll::Ready(Progress::Wrote(count))
+    }
+
+    /// Frees the output buffers, unless they are in use.
+    pub(super) fn release_output(&mut self) {
+        if self.out.is_empty() {
+            (self.out, self.has_grown) = (BytesMut::new(), false);
+            self.deliveries.shrink_to_fit();
+        }
     }
 
     /// Records a delivery that ends at offset `end` of the output buffer.
