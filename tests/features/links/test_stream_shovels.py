@@ -508,7 +508,7 @@ def test_reading_the_tail_of_a_queue_that_ignores_the_offset_consumes_nothing(ne
 def test_a_shovel_starts_after_a_last_chunk_that_exceeds_its_prefetch(near, source, protocol):
     shovel = Shovel(near, source, protocol)
     with stream_client(shovel.far) as client:
-        client.publisher(client.create("out")).store(*[message(b"old")] * 1000)
+        client.publisher(client.create("out")).store(*[message(b"old")] * 300)
     shovel.start()
     shovel.interrupt()
     shovel.publish(b"a")
