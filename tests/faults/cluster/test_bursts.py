@@ -1,9 +1,10 @@
-"""A queue and its consumer's connection return the memory of a burst."""
+"""Queues and connections return the memory of a burst."""
 
 import contextlib
 
 import pytest
-from kit import amqp
+from kit import amqp, stomp
+from kit.cluster import Cluster, free_port
 from kit.wait import eventually
 
 MIB = 1 << 20
@@ -36,3 +37,18 @@ def test_empty_queues_and_their_consumers_keep_no_memory_of_a_burst(single, coun
             pass_burst(client, f"q{number}", count, MARKER.rjust(body_bytes))
         # A burst takes about 4 MiB.
         eventually(lambda: node.resident_bytes() < warm + 12 * MIB, "twelve bursts have left little memory")
+
+
+def test_an_idle_publisher_keeps_no_memory_of_a_large_message(binary, tmp_path):
+    cluster, port = Cluster(binary, tmp_path, size=1), free_port()
+    node = cluster.nodes[0]
+    node.options += ["--stomp-listen", f"127.0.0.1:{port}"]
+    with cluster, contextlib.ExitStack() as clients:
+        for number in range(23):
+            if number == 3:
+                warm = node.resident_bytes()
+            client = stomp.Client.tcp(port)
+            clients.callback(client.abort)
+            client.login()
+            client.publish("/topic/unread", b"x" * 3 * MIB)
+        eventually(lambda: node.resident_bytes() < warm + 20 * MIB, "60 MiB have left little memory")

@@ -181,7 +181,7 @@ pub(crate) async fn run<M: Machine, S: Session<M>>(
             entry.set_unwritten_bytes(transport.unwritten_bytes() + session.queued_bytes());
         }
         if release_at.take_if(|at: &mut Duration| *at <= now.0).is_some() {
-            transport.release_output();
+            transport.release_buffers();
             events.shrink_to_fit();
         }
         release_at = release_at.or(transport.has_grown.then_some(now.0 + RELEASE_DELAY));

@@ -21,7 +21,7 @@ const READ_MIN: usize = 512;
 const READ_MAX: usize = 64 * 1024;
 /// The maximum capacity of an output buffer that is kept for reuse once it is empty.
 const OUTPUT_REUSE_MAX_BYTES: usize = 1024;
-/// The size of the output from which its buffers are freed after a burst, however they are sized.
+/// The size of the input or output from which the buffers are freed after a burst, however they are sized.
 const BURST_MIN_BYTES: usize = 32 * 1024;
 /// The initial size of the read buffer with [`Buffers::Retained`], which is also the minimum read size.
 const RETAINED_READ_MIN: usize = 2 * 1024;
@@ -32,8 +32,6 @@ const LARGE_FRAME_BYTES: RangeInclusive<usize> = READ_MAX / 2..=256 * 1024;
 const READ_AHEAD_BYTES: usize = 4 * 1024;
 /// The read size on a busy connection with [`Buffers::Bulk`].
 const BULK_READ_MAX: usize = 256 * 1024;
-/// The number of consecutive small reads after which [`Buffers::Bulk`] frees a large read buffer.
-const SMALL_READS_MAX: u8 = 16;
 /// The timeout for flushing the remaining output when the socket is closed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -46,6 +44,12 @@ pub(crate) enum Buffers {
     Retained,
     /// Like `Retained`, but reads grow much larger while the client keeps the socket full.
     Bulk,
+}
+
+impl Buffers {
+    fn first_read_size(self) -> usize {
+        if self == Self::Bulk { RETAINED_READ_MIN } else { READ_MIN }
+    }
 }
 
 /// A completed operation on the socket.
@@ -67,10 +71,9 @@ pub(super) struct Transport<S> {
     /// The output that precedes `out`.
     pub(super) shared: SharedOutput,
     pub(super) out: BytesMut,
-    /// Whether the output buffers have grown for a burst.
+    /// Whether the buffers have grown for a burst.
     pub(super) has_grown: bool,
     read_size: usize,
-    small_reads: u8,
     can_read: bool,
     can_write: bool,
     needs_flush: bool,
@@ -93,8 +96,7 @@ impl<S: Wire + 'static> Transport<S> {
             shared: SharedOutput::default(),
             out: BytesMut::new(),
             has_grown: false,
-            read_size: if buffers == Buffers::Bulk { RETAINED_READ_MIN } else { READ_MIN },
-            small_reads: 0,
+            read_size: buffers.first_read_size(),
             can_read: true,
             can_write: true,
             needs_flush: false,
@@ -164,22 +166,11 @@ impl<S: Wire + 'static> Transport<S> {
         if self.buffers == Buffers::Compact && self.input.len() == self.input.capacity() {
             self.read_size = (self.read_size * 4).min(READ_MAX);
         }
-        if self.buffers == Buffers::Bulk {
-            self.adapt_bulk_reads(count);
-        }
-        Poll::Ready(if count > 0 { Progress::Read(count) } else { Progress::EndOfInput })
-    }
-
-    fn adapt_bulk_reads(&mut self, count: usize) {
-        self.small_reads = if count < RETAINED_READ_MIN { self.small_reads.saturating_add(1) } else { 0 };
-        if count >= self.read_size {
+        if self.buffers == Buffers::Bulk && count >= self.read_size {
             self.read_size = (self.read_size * 4).min(BULK_READ_MAX);
-        } else if self.small_reads >= SMALL_READS_MAX
-            && self.read_size > RETAINED_READ_MIN
-            && self.input.len() < RETAINED_READ_MIN
-        {
-            (self.input, self.read_size) = (BytesMut::from(&*self.input), RETAINED_READ_MIN);
         }
+        self.has_grown |= self.input.len() >= BURST_MIN_BYTES;
+        Poll::Ready(if count > 0 { Progress::Read(count) } else { Progress::EndOfInput })
     }
 
     fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<Progress> {
@@ -219,12 +210,18 @@ impl<S: Wire + 'static> Transport<S> {
         Poll::Ready(Progress::Wrote(count))
     }
 
-    /// Frees the output buffers, unless they are in use.
-    pub(super) fn release_output(&mut self) {
+    /// Frees the buffers that are not in use.
+    pub(super) fn release_buffers(&mut self) {
         if self.out.is_empty() {
-            (self.out, self.has_grown) = (BytesMut::new(), false);
+            self.out = BytesMut::new();
             self.deliveries.shrink_to_fit();
         }
+        let is_reading = self.input.len() >= RETAINED_READ_MIN;
+        if !is_reading {
+            // Even an empty remainder keeps the whole allocation, which its capacity does not show.
+            (self.input, self.read_size) = (BytesMut::from(&*self.input), self.buffers.first_read_size());
+        }
+        self.has_grown = is_reading || !self.out.is_empty();
     }
 
     /// Records a delivery that ends at offset `end` of the output buffer.
@@ -325,11 +322,13 @@ mod tests {
             transport.input.clear();
         }
         assert!(sizes.len() <= 8 && sizes.iter().any(|size| *size >= BULK_READ_MAX), "{sizes:?}");
-        for _ in 0..SMALL_READS_MAX {
+        assert!(transport.has_grown);
+        for _ in 0..2 {
             client.write_all(b"x").await.unwrap();
             transport.progress(true, false).await;
+            assert_eq!(transport.input.capacity() > 2 * RETAINED_READ_MIN, transport.has_grown);
+            transport.release_buffers();
         }
-        assert_eq!(transport.input, vec![b'x'; SMALL_READS_MAX.into()]);
-        assert!(transport.input.capacity() <= RETAINED_READ_MIN);
+        assert_eq!(transport.input, &b"xx"[..]);
     }
 }
