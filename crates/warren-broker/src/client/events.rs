@@ -10,6 +10,7 @@ use warren_types::{AmqpError, ReplyCode};
 
 use super::commands::{Completion, Scheduler, Task};
 use super::publishing::publish::Confirmation;
+use super::publishing::publisher::Publisher;
 use super::{Client, Mode};
 use crate::connections::registry::ClientEvent;
 
@@ -81,6 +82,7 @@ impl Client {
             () = mailbox.urgent(), if !accepts_deliveries => self.take_urgent(events),
             () = await_task(&mut self.watch.next_check) => self.check_watched_queues(events),
             () = self.timeouts.next_check() => self.check_timeouts(events),
+            () = Publisher::release_idle_routes(self.publisher.as_mut()) => {}
         }
     }
 
@@ -173,6 +175,7 @@ impl Client {
                 ClientEvent::Disconnect => events.push(Event::Disconnect),
             }
         }
+        received.shrink_to(EVENTS_PER_TURN);
         self.inbox.received = received;
     }
 

@@ -7,6 +7,7 @@ pub(super) mod publish;
 pub(crate) mod publisher;
 mod redrive;
 mod reroute;
+mod route_cache;
 pub(crate) mod router;
 pub(crate) mod sequence;
 pub(super) mod transactions;

@@ -293,6 +293,14 @@ impl Publisher {
         self.gate().ask().is_none().then_some(result)
     }
 
+    /// Returns when the router of `publisher` has freed an idle cache. Cancel safe.
+    pub(crate) async fn release_idle_routes(publisher: Option<&mut Self>) {
+        match publisher {
+            Some(publisher) => publisher.router.release_idle_cache().await,
+            None => std::future::pending().await,
+        }
+    }
+
     /// The gate that checks the permissions of publishes.
     pub(crate) fn gate(&mut self) -> &mut Gate {
         &mut self.router.gate

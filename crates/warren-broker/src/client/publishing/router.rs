@@ -2,7 +2,6 @@
 //! the catalogue may affect them.
 
 use std::collections::{HashMap, HashSet};
-use std::hash::Hash;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,15 +12,13 @@ use warren_raft::{CatalogueHandle, RouteDependency, RouteStamp};
 use warren_store::simulation::{InjectedBug, is_bug_injected};
 use warren_types::{AMQPValue, AmqpError, Message, NodeId, QueueHost, QueueId, SessionPublish, ShortStr};
 
+use super::route_cache::RouteCache;
 use crate::access::{Gate, Principal};
 use crate::client::authorize::{authorize_exchange, authorize_stream, authorize_topic};
 use crate::publishing::delay::{self, MessageVariants};
 use crate::publishing::routing::hashed_property;
 use crate::queues::internal::is_internal_target;
 use crate::random::random_u64;
-
-/// The maximum number of cached routes per connection. The cache is cleared when it is full.
-const CACHE_MAX: usize = 4096;
 
 /// The destination queues of a message, grouped by host. This includes queues that store an exchange's
 /// history. A host appears twice if some of its queues get the message immediately and others get it through
@@ -114,11 +111,11 @@ pub(crate) struct Router {
     /// The principal's generation when the cache was last cleared.
     generation: u64,
     last: Option<(ShortStr, ShortStr, CachedRoute)>,
-    routes: HashMap<(ShortStr, ShortStr), CachedRoute>,
+    routes: RouteCache<(ShortStr, ShortStr), CachedRoute>,
     /// Cached routes for MQTT topics that contain dots, keyed by exchange and topic.
-    dotted_topic_routes: HashMap<(Bytes, Vec<u8>), CachedRoute>,
+    dotted_topic_routes: RouteCache<(Bytes, Vec<u8>), CachedRoute>,
     /// Cached routes for the chunks of stream clients, keyed by the stream's name.
-    stream_routes: HashMap<ShortStr, CachedRoute>,
+    stream_routes: RouteCache<ShortStr, CachedRoute>,
     allowed: HashMap<Bytes, ()>,
     /// Returns whether a host's queues run on this node.
     is_local: Box<dyn Fn(QueueHost) -> bool + Send + Sync>,
@@ -138,9 +135,9 @@ impl Router {
             epoch: None,
             generation: 0,
             last: None,
-            routes: HashMap::new(),
-            dotted_topic_routes: HashMap::new(),
-            stream_routes: HashMap::new(),
+            routes: RouteCache::new(),
+            dotted_topic_routes: RouteCache::new(),
+            stream_routes: RouteCache::new(),
             allowed: HashMap::new(),
             is_local: Box::new(is_local),
         }
@@ -160,6 +157,15 @@ impl Router {
             self.allowed.clear();
         }
         changed
+    }
+
+    /// Returns when it has freed an idle cache. Cancel safe.
+    pub(crate) async fn release_idle_cache(&mut self) {
+        tokio::select! {
+            biased;
+            () = self.routes.release_when_idle() => {}
+            () = self.dotted_topic_routes.release_when_idle() => {}
+        }
     }
 
     /// The cached route, if there is one.
@@ -259,7 +265,7 @@ impl Router {
             let pair = (message.exchange.detached(), message.routing_key.detached());
             let cached = (Arc::clone(&route), self.stamp(exchange, &key, &set));
             self.last = Some((pair.0.clone(), pair.1.clone(), cached.clone()));
-            insert_bounded(&mut self.routes, pair, cached);
+            self.routes.insert(pair, cached);
         }
         Ok(route)
     }
@@ -284,7 +290,7 @@ impl Router {
             Route { targets: vec![(spec.host, vec![spec.id])], immediate_count: 1, ..Route::default() };
         let stamp = self.catalogue.route_versions().stamp(RouteDependency::Queue(&self.vhost, &spec.name));
         let route = Arc::new(route);
-        insert_bounded(&mut self.stream_routes, name.detached(), (Arc::clone(&route), stamp));
+        self.stream_routes.insert(name.detached(), (Arc::clone(&route), stamp));
         Ok(route)
     }
 
@@ -343,35 +349,13 @@ impl Router {
         if self.cached(message).is_some() {
             // The route merges two lookups, which may depend on different exchanges.
             let stamp = self.catalogue.route_versions().stamp(RouteDependency::Any);
-            insert_bounded(&mut self.dotted_topic_routes, cache_key, (Arc::clone(&route), stamp));
+            self.dotted_topic_routes.insert(cache_key, (Arc::clone(&route), stamp));
         }
         Ok(route)
     }
 }
 
-// The routes of deleted queues become invalid, but only this limit removes them.
-fn insert_bounded<K: Eq + Hash, V>(cache: &mut HashMap<K, V>, key: K, route: V) {
-    if cache.len() >= CACHE_MAX {
-        cache.clear();
-    }
-    cache.insert(key, route);
-}
-
 // Copies a cache key, because a slice would keep the whole read buffer alive.
 fn copied(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_route_cache_is_bounded_and_keeps_the_newest_route() {
-        let mut cache = HashMap::new();
-        for key in 0..3 * CACHE_MAX {
-            insert_bounded(&mut cache, key, key);
-            assert!(cache.len() <= CACHE_MAX && cache.contains_key(&key));
-        }
-    }
 }
