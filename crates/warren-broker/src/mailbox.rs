@@ -5,11 +5,11 @@
 //! by other limits: deliveries by each consumer's transit window, confirms by the publisher's window, and
 //! responses by the number of outstanding requests.
 
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use warren_types::spare::Fifo;
 
 /// An unbounded multi-producer, single-consumer queue.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub(crate) struct Mailbox<T> {
 
 #[derive(Debug)]
 struct State<T> {
-    items: VecDeque<T>,
+    items: Fifo<T>,
     /// Whether an urgent item was added since the receiver last checked.
     urgent: bool,
     closed: bool,
@@ -32,7 +32,7 @@ impl<T> Mailbox<T> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         Self {
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
-            state: Mutex::new(State { items: VecDeque::new(), urgent: false, closed: false }),
+            state: Mutex::new(State { items: Fifo::default(), urgent: false, closed: false }),
             wake: Notify::new(),
         }
     }
@@ -115,13 +115,9 @@ impl<T> Mailbox<T> {
         loop {
             {
                 let mut state = self.state.lock();
-                let count = state.items.len().min(limit);
-                if count > 0 {
-                    into.extend(state.items.drain(..count));
+                let count = state.items.move_to(into, limit);
+                if count > 0 || state.closed {
                     return count;
-                }
-                if state.closed {
-                    return 0;
                 }
             }
             self.wake.notified().await;
@@ -130,10 +126,7 @@ impl<T> Mailbox<T> {
 
     /// Like [`Self::recv_many`], but does not wait.
     pub(crate) fn try_recv_many(&self, into: &mut Vec<T>, limit: usize) -> usize {
-        let mut state = self.state.lock();
-        let count = state.items.len().min(limit);
-        into.extend(state.items.drain(..count));
-        count
+        self.state.lock().items.move_to(into, limit)
     }
 
     /// Drops all items.
@@ -182,6 +175,14 @@ mod tests {
         assert_eq!(mailbox.recv_many(&mut got, 10).await, 2);
         assert_eq!(mailbox.recv_many(&mut got, 10).await, 0);
         assert_eq!(got, [1, 2]);
+    }
+
+    #[tokio::test]
+    async fn an_emptied_mailbox_returns_its_memory() {
+        let mailbox = Mailbox::new();
+        assert!(mailbox.push_all(&mut vec![0_u64; 10_000]));
+        assert_eq!(mailbox.recv_many(&mut Vec::new(), usize::MAX).await, 10_000);
+        assert!(mailbox.state.lock().items.capacity() < 1000);
     }
 
     #[tokio::test]

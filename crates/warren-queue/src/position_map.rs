@@ -72,6 +72,10 @@ impl<T: Copy> PositionMap<T> {
         Some(value)
     }
 
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.blocks.values_mut().flatten().map(|(_, value)| value)
+    }
+
     /// Iterates over the entries at or after `first`, in ascending order.
     pub(crate) fn iter_from(&self, first: Position) -> impl Iterator<Item = (Position, T)> {
         let start = self.blocks.range(..=first).next_back().map_or(first, |(key, _)| *key);

@@ -108,7 +108,7 @@ impl Channel {
         }
         let (back, stay): (VecDeque<_>, VecDeque<_>) =
             std::mem::take(&mut self.waiting).into_iter().partition(|waiting| can_requeue(&waiting.source));
-        self.waiting = stay;
+        *self.waiting = stay;
         self.is_paused = true;
         let ack_mode = |subscription| {
             let consumer = self.consumers.get(subscription);

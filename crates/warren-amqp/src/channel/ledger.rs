@@ -1,8 +1,6 @@
 //! The unacknowledged deliveries of a channel, by delivery tag (0-9-1 §1.8.3.13 to 1.8.3.16).
 
-use std::collections::VecDeque;
-
-use warren_types::spare::release_spare;
+use warren_types::spare::Fifo;
 use warren_types::{DeliveryRef, DeliveryTag};
 
 /// Which deliveries a settlement covers.
@@ -59,7 +57,7 @@ struct Entry {
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     last_tag: u64,
-    entries: VecDeque<Entry>,
+    entries: Fifo<Entry>,
     /// The number of unsettled entries.
     unsettled: usize,
     /// The number of unsettled entries that count against the channel-wide prefetch.
@@ -95,7 +93,7 @@ impl Ledger {
 
     /// Makes all outstanding deliveries count against the channel-wide prefetch.
     pub(crate) fn count_all(&mut self) {
-        for entry in &mut self.entries {
+        for entry in &mut *self.entries {
             entry.counted = true;
         }
         self.counted = self.unsettled;
@@ -181,7 +179,6 @@ impl Ledger {
         if self.entries.len() > 2 * self.unsettled + COMPACTION_THRESHOLD {
             self.entries.retain(|entry| entry.held != EntryState::Settled);
         }
-        release_spare(&mut self.entries);
     }
 
     /// Returns the references of the deliveries with the given tags, so that a commit can settle them.
@@ -240,7 +237,7 @@ impl Ledger {
         self.unsettled = 0;
         self.counted = 0;
         let held = |entry: &Entry| matches!(entry.held, EntryState::Open | EntryState::InTransaction);
-        self.entries.drain(..).filter(held).map(|entry| entry.source).collect()
+        std::mem::take(&mut self.entries).into_iter().filter(held).map(|entry| entry.source).collect()
     }
 }
 
@@ -249,6 +246,18 @@ mod tests {
     use warren_types::{Position, QueueHost, QueueId, ShardId};
 
     use super::*;
+
+    #[test]
+    fn a_drained_ledger_returns_its_memory() {
+        let mut ledger = Ledger::default();
+        let (host, queue) = (QueueHost::Shard(ShardId(1)), QueueId(1));
+        for position in (1..=10_000).map(Position) {
+            let tag = ledger.next_tag();
+            ledger.hold(tag, DeliveryRef { host, queue, position, subscription: None }, true, 0);
+        }
+        assert_eq!(ledger.drain().len(), 10_000);
+        assert!(ledger.entries.capacity() < 100);
+    }
 
     #[test]
     fn ending_a_transaction_affects_only_its_own_settlements() {

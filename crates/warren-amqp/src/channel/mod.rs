@@ -11,10 +11,11 @@ mod publish;
 mod topology;
 mod tx;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use amq_protocol::protocol::{AMQPClass, access, basic, channel, confirm as confirm_class, queue};
 use bytes::{BufMut, BytesMut};
+use warren_types::spare::Fifo;
 use warren_types::table::ShortString;
 use warren_types::{AckMode, ChannelNumber, DeliveryRef, ReplyCode, SubscriptionId};
 
@@ -107,7 +108,7 @@ pub(crate) struct Channel {
     has_settled_deliveries: bool,
     tags: BTreeMap<String, SubscriptionId>,
     /// Deliveries that the channel-wide prefetch holds back.
-    waiting: VecDeque<Waiting>,
+    waiting: Fifo<Waiting>,
     /// Whether the channel's consumers are paused because the channel-wide prefetch is exhausted.
     is_paused: bool,
     /// The prefetch count for new consumers. 0 means no limit.
@@ -142,7 +143,7 @@ impl Channel {
             consumers: BTreeMap::new(),
             has_settled_deliveries: false,
             tags: BTreeMap::new(),
-            waiting: VecDeque::new(),
+            waiting: Fifo::default(),
             is_paused: false,
             prefetch: 0,
             channel_prefetch: 0,

@@ -11,12 +11,12 @@ mod inputs;
 mod tune;
 mod waiting_channels;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 pub use warren_types::connection::ChannelQuota;
 use warren_types::sasl::Mechanism;
+use warren_types::spare::Fifo;
 use warren_types::{ChannelNumber, DeliveryRef, FieldTable, SubscriptionId};
 
 pub use config::{ConnectionConfig, External};
@@ -173,7 +173,7 @@ pub struct Connection {
     slots_in_use: usize,
     quota: Option<ChannelQuota>,
     last_generation: u32,
-    items: VecDeque<Item>,
+    items: Fifo<Item>,
     settling: Option<SettlementBatch>,
     /// Whether a publish was emitted since the last action that makes the caller route its publishes.
     published: bool,
@@ -233,7 +233,7 @@ impl Connection {
             slots_in_use: 0,
             quota: None,
             last_generation: 0,
-            items: VecDeque::new(),
+            items: Fifo::default(),
             settling: None,
             published: false,
             just_closed: Vec::new(),

@@ -1,10 +1,9 @@
 //! Buffers the frames of channels that are waiting for a response. A waiting channel does not hold up the
 //! others, as in RabbitMQ, where each channel is a process.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use warren_types::ChannelNumber;
+use warren_types::spare::Fifo;
 
 use crate::frame::Frame;
 
@@ -34,7 +33,7 @@ pub(super) struct Completed {
 pub(super) struct WaitingChannels {
     /// The buffered frames, in order. The last one may be a connection method, which is released when no
     /// channel is waiting.
-    frames: VecDeque<Frame>,
+    frames: Fifo<Frame>,
     bytes: usize,
     /// The requests in flight. A request on channel 0 stops all reading.
     in_flight: Vec<InFlight>,

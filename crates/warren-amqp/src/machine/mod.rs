@@ -7,7 +7,7 @@ mod deliveries;
 mod drain;
 mod timers;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use warren_types::connection::{
 };
 use warren_types::request::{Publish, Reply};
 use warren_types::sasl::Mechanism;
+use warren_types::spare::Fifo;
 use warren_types::{AmqpError, PublishToken, QueueId, ReplyCode};
 
 use self::close::Shutdown;
@@ -34,7 +35,7 @@ const BLOCKED_READ_AHEAD_BYTES: usize = 16 * 1024;
 #[derive(Debug)]
 pub struct Machine {
     connection: Connection,
-    commands: VecDeque<Command>,
+    commands: Fifo<Command>,
     timers: Timers,
     shutdown: Shutdown,
     drain: Option<Box<Drain>>,
@@ -71,7 +72,7 @@ impl Machine {
     pub fn new(config: Arc<ConnectionConfig>, handshake_timeout: Duration) -> Self {
         Self {
             connection: Connection::new(config),
-            commands: VecDeque::new(),
+            commands: Fifo::default(),
             timers: Timers::new(handshake_timeout),
             shutdown: Shutdown::default(),
             drain: None,

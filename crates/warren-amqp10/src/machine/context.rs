@@ -1,12 +1,12 @@
 //! The state that a connection's sessions share, including the commands for the broker.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use warren_types::connection::{Command, SentDelivery, Severity};
 use warren_types::request::{Publish, Settlement};
+use warren_types::spare::Fifo;
 use warren_types::{ChannelNumber, DeliveryRef};
 
 use super::Settings;
@@ -18,7 +18,7 @@ const PUBLISH_OVERHEAD_BYTES: usize = 256;
 pub(super) struct Context {
     pub(super) settings: Arc<Settings>,
     pub(super) now: Duration,
-    pub(super) commands: VecDeque<Command>,
+    pub(super) commands: Fifo<Command>,
     /// The client's container id.
     pub(super) container_id: String,
     /// The maximum size of the frames that the server sends.
@@ -40,7 +40,7 @@ pub(super) struct Context {
     /// When the broker last replied to a management request that deletes a queue.
     pub(super) last_queue_deletion: Option<Duration>,
     /// The publishes that the broker has not taken yet.
-    held: VecDeque<Publish>,
+    held: Fifo<Publish>,
     /// Consecutive accepted deliveries of one session, which become one command.
     accepted: (ChannelNumber, Vec<DeliveryRef>),
     last_link_id: u32,
@@ -52,7 +52,7 @@ impl Context {
             frame_max_bytes: settings.frame_max_bytes as usize,
             settings,
             now: Duration::ZERO,
-            commands: VecDeque::new(),
+            commands: Fifo::default(),
             container_id: String::new(),
             is_blocked: false,
             is_draining: false,
@@ -62,7 +62,7 @@ impl Context {
             sent: Vec::new(),
             scratch: BytesMut::new(),
             last_queue_deletion: None,
-            held: VecDeque::new(),
+            held: Fifo::default(),
             accepted: (ChannelNumber(0), Vec::new()),
             last_link_id: 0,
         }

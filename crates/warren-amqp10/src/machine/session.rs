@@ -1,9 +1,10 @@
 //! A session (§2.5): its links, and the windows that limit transfer frames in both directions.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use warren_types::connection::Severity;
+use warren_types::spare::Fifo;
 use warren_types::{ChannelNumber, SubscriptionId};
 
 use super::consumer::{Consumer, Outgoing, Unsettled};
@@ -38,9 +39,9 @@ pub(super) struct Session {
     pub(super) outgoing_window: u32,
     pub(super) next_delivery_id: u32,
     /// The transfers that wait for the window, and the flows that must not overtake them.
-    pub(super) outgoing: VecDeque<Outgoing>,
+    pub(super) outgoing: Fifo<Outgoing>,
     pub(super) unsettled: BTreeMap<u32, Unsettled>,
-    pub(super) jobs: VecDeque<Job>,
+    pub(super) jobs: Fifo<Job>,
     /// What to do with the reply to the request in flight.
     pub(super) in_flight: Option<Continuation>,
     pub(super) has_sent_end: bool,
@@ -72,9 +73,9 @@ impl Session {
             next_outgoing_id: 0,
             outgoing_window: begin.incoming_window,
             next_delivery_id: 0,
-            outgoing: VecDeque::new(),
+            outgoing: Fifo::default(),
             unsettled: BTreeMap::new(),
-            jobs: VecDeque::new(),
+            jobs: Fifo::default(),
             in_flight: None,
             has_sent_end: false,
             has_received_end: false,

@@ -1,7 +1,6 @@
 //! Runs a connection's commands. Ordered commands wait in a backlog while an earlier one is unfinished, for
 //! example while routing waits for the catalogue to catch up.
 
-use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use futures_util::FutureExt;
 use tracing::{debug, info, warn};
 use warren_types::connection::{Backpressure, ClosedChannel, Command, Event, SINGLE_CHANNEL, Severity};
 use warren_types::request::{Publish, Reply, Request, ReturnReason, Settlement};
+use warren_types::spare::Fifo;
 use warren_types::{AckMode, AmqpError, ChannelNumber};
 
 use super::consuming::consumers::Consumer;
@@ -64,7 +64,7 @@ pub(super) enum Work {
 /// Tracks a connection's unfinished ordered commands.
 #[derive(Default)]
 pub(super) struct Scheduler {
-    pub(super) backlog: VecDeque<Work>,
+    pub(super) backlog: Fifo<Work>,
     /// The size of the messages in the backlog.
     pub(super) backlog_bytes: usize,
     /// The operation that the backlog is waiting for.

@@ -1,7 +1,6 @@
 //! Output that is written from the buffers or the files in which it already is, instead of being copied.
 
 use std::any::Any;
-use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -10,6 +9,7 @@ use bytes::Buf as _;
 use rustix::net::SendFlags;
 use tokio::io::{AsyncWrite, Interest};
 use tokio::net::TcpStream;
+use warren_types::spare::Fifo;
 use warren_types::stream::Payload;
 
 /// The maximum number of buffers in a vectored write.
@@ -24,7 +24,7 @@ pub(crate) fn can_send_files(stream: &dyn Any) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct SharedOutput {
     /// None of the parts is empty.
-    parts: VecDeque<Payload>,
+    parts: Fifo<Payload>,
     bytes: usize,
 }
 

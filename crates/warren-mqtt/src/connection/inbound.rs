@@ -10,10 +10,11 @@
 //! the client repeats its PUBREL, the queues drop the copy by its publish ID. If it sends a PUBLISH, that replaces the
 //! message: MQTT forbids repeating a PUBLISH after its PUBREL, so the stored one is either complete or was never routed.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use warren_types::spare::Fifo;
 use warren_types::{Message, UnixMillis};
 
 use super::log_writer::Waiter;
@@ -82,12 +83,12 @@ pub(super) struct Inbound {
     unconfirmed: BTreeMap<u64, UnconfirmedPublish>,
     /// The QoS 2 message that is being authorized.
     authorizing: Option<Box<(u16, Message)>>,
-    pipeline: VecDeque<QueuedPublish>,
+    pipeline: Fifo<QueuedPublish>,
     pub(super) pipeline_bytes: usize,
     /// The number of messages at the front of the pipeline that are waiting for the retained store to
     /// respond.
     retaining: usize,
-    rejected: VecDeque<(Duration, UnconfirmedPublish)>,
+    rejected: Fifo<(Duration, UnconfirmedPublish)>,
     /// The messages that the retained store had no space for, in the order of their arrival.
     unretained: Vec<QueuedPublish>,
     /// When to retry `unretained`; `None` once they are due.
@@ -109,10 +110,10 @@ impl Inbound {
             slots: Slots::default(),
             unconfirmed: BTreeMap::new(),
             authorizing: None,
-            pipeline: VecDeque::new(),
+            pipeline: Fifo::default(),
             pipeline_bytes: 0,
             retaining: 0,
-            rejected: VecDeque::new(),
+            rejected: Fifo::default(),
             unretained: Vec::new(),
             retain_retry_at: None,
             rejected_bytes: 0,

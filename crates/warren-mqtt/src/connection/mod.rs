@@ -20,12 +20,12 @@ mod subscribe;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use warren_types::UnixMillis;
+use warren_types::spare::Fifo;
 
 use self::close::{CloseReason, Closing};
 use self::inbound::Inbound;
@@ -82,7 +82,7 @@ struct Client {
 /// Packets that have been decoded but not processed yet.
 #[derive(Debug, Default)]
 struct Backlog {
-    packets: VecDeque<(Packet, usize)>,
+    packets: Fifo<(Packet, usize)>,
     bytes: usize,
     /// When to send an unrequested PINGRESP if the backlog is still full.
     pingresp_at: Option<Duration>,
@@ -114,7 +114,7 @@ pub struct Connection {
     client: Client,
     socket: Socket,
     backlog: Backlog,
-    actions: VecDeque<Action>,
+    actions: Fifo<Action>,
     steps: Steps,
     session: Session,
     inbound: Inbound,
@@ -150,7 +150,7 @@ impl Connection {
             client,
             socket: Socket::default(),
             backlog: Backlog::default(),
-            actions: VecDeque::new(),
+            actions: Fifo::default(),
             steps: Steps::default(),
             session: Session::default(),
             outbound: Outbound::default(),

@@ -6,11 +6,10 @@
 //! Many clients pass a QoS 2 message to the application only on PUBREL. A persistent session therefore logs
 //! the pending PUBREL before it acknowledges the message to its queue.
 
-use std::collections::VecDeque;
-
 use bytes::BytesMut;
 use warren_message::Properties;
 use warren_types::request::Settlement;
+use warren_types::spare::Fifo;
 use warren_types::{DeliveryRef, Message};
 
 use super::log_writer::Waiter;
@@ -54,7 +53,7 @@ pub(super) struct Outbound {
     /// restored from the session log.
     window: Window<Option<DeliveryRef>>,
     /// Deliveries that wait for CONNACK, or for space in the window.
-    waiting: VecDeque<PreparedDelivery>,
+    waiting: Fifo<PreparedDelivery>,
     pub(super) aliases: OutgoingAliases,
     /// The number of acknowledgements that are not durable in their queues yet.
     settling: usize,

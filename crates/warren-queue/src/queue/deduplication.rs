@@ -13,6 +13,7 @@ use bytes::Bytes;
 use warren_message::Properties;
 use warren_message::amqp10::lost_milliseconds;
 use warren_proto::shard::{QueueState, StoredMessage};
+use warren_types::spare::release_spare_entries;
 use warren_types::{AMQPValue, Deduplication, Message, Position, UnixMillis};
 
 use super::publish_ids::PublishIds;
@@ -178,6 +179,7 @@ impl DeduplicationWindow {
             }
             gone.extend(entry.position);
         }
+        release_spare_entries(&mut self.by_key);
         gone
     }
 
@@ -190,4 +192,18 @@ impl DeduplicationWindow {
 
 fn is_expired(entry: &Entry, settings: &Deduplication, now: UnixMillis) -> bool {
     settings.ttl_ms.is_some_and(|ttl| entry.added_at.0.saturating_add(ttl) <= now.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expired_keys_return_their_memory() {
+        let mut window = DeduplicationWindow::default();
+        (0..10_000_u64).for_each(|key| window.add(Bytes::copy_from_slice(&key.to_be_bytes()), UnixMillis(0)));
+        let settings = Deduplication { ttl_ms: Some(1), ..Deduplication::window("id", 10_000) };
+        window.trim(&settings, UnixMillis(1));
+        assert!(window.by_key.capacity() < 100);
+    }
 }

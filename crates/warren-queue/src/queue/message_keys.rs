@@ -7,6 +7,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use warren_proto::shard::StoredMessage;
+use warren_types::spare::release_spare_entries;
 use warren_types::{Position, PositionRange};
 
 use super::stored::{KeyEntry, SideLane, decode_tombstone, encode_tombstone};
@@ -63,6 +64,7 @@ impl KeyIndex {
             first.insert(next);
         } else {
             first.remove();
+            release_spare_entries(table);
             if table.is_empty() {
                 self.first.remove(&hash[0]);
             }
@@ -218,5 +220,19 @@ impl Queue {
             }
         }
         Some(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_remaining_key_does_not_keep_the_memory_of_the_others() {
+        let mut index = KeyIndex::default();
+        (0..10_000_u128).for_each(|key| index.insert(key.to_be_bytes(), Position(1)));
+        (1..10_000_u128).for_each(|key| index.remove(key.to_be_bytes(), Position(1)));
+        assert_eq!(index.find([0; 16]).count(), 1);
+        assert!(index.first.values().map(HashMap::capacity).sum::<usize>() < 100);
     }
 }

@@ -8,6 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
 use warren_message::PublishId;
+use warren_types::spare::release_spare_entries;
 use warren_types::{Position, UnixMillis};
 
 /// Maximum number of publish ids per shard. Above this limit, the queues with the most ids evict those that
@@ -123,6 +124,8 @@ impl PublishIds {
             self.by_expiry.pop_first();
             self.remove(slot);
         }
+        release_spare_entries(&mut self.entries);
+        release_spare_entries(&mut self.owners);
         std::mem::take(&mut self.obsolete)
     }
 
@@ -144,6 +147,14 @@ mod tests {
 
     fn id(client: u64, connection: u64, slot: u32, sequence: u64) -> PublishId {
         PublishId { client, connection, slot, sequence, ttl_s: DAY_S }
+    }
+
+    #[test]
+    fn expired_ids_return_their_memory() {
+        let mut ids = PublishIds::default();
+        (0..10_000).for_each(|client| ids.add(id(client, client, 0, 1), UnixMillis(0), None));
+        ids.trim(UnixMillis(u64::from(DAY_S) * 1000));
+        assert!(ids.entries.capacity() < 100 && ids.owners.capacity() < 100);
     }
 
     #[test]

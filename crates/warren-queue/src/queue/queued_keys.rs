@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
+use warren_types::spare::release_spare_entries;
 use warren_types::{Deduplication, DeduplicationScope, Message, Position, PositionRange, UnixMillis};
 
 use super::Queue;
@@ -137,9 +138,8 @@ impl QueuedKeys {
             }
             released.push(record);
         }
-        if self.key_owners.capacity() > 4 * self.key_owners.len() + 32 {
-            self.key_owners.shrink_to(2 * self.key_owners.len());
-        }
+        release_spare_entries(&mut self.key_owners);
+        release_spare_entries(&mut self.earlier_owners);
     }
 
     fn first_at_or_after(&self, position: Position) -> Option<Position> {

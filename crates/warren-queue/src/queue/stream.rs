@@ -8,10 +8,11 @@
 //!
 //! These readers are the consumers of AMQP and STOMP. Stream protocol clients read chunks from a replica instead.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use warren_proto::session::{Delivery, StreamFilter, StreamOffset};
 use warren_proto::shard::{StoredMessage, StreamPoint, StreamState};
+use warren_types::spare::Fifo;
 use warren_types::{Message, Position, PositionRange, SessionId, SubscriptionId, UnixMillis};
 
 use super::recent_history::BrowseRequests;
@@ -23,7 +24,7 @@ use crate::buffers::Arrivals;
 use crate::positions::PositionSet;
 use crate::{DeathReason, Output, lane};
 
-/// Maximum number of recent messages kept in memory while the stream has readers.
+/// Maximum number of recent messages kept in memory while a reader is behind.
 const RECENT_MESSAGES: usize = 1024;
 const RECENT_BYTES: u64 = 1 << 20;
 /// The maximum size of a read.
@@ -87,8 +88,8 @@ pub(crate) struct Stream {
     readers: BTreeMap<ConsumerKey, Reader>,
     /// Deliveries that home nodes have claimed for readers that have not resubscribed yet.
     claimed: BTreeMap<ConsumerKey, PositionSet>,
-    /// The most recent messages, contiguous up to the tail. They are kept only while the stream has readers.
-    recent: VecDeque<(Position, Message)>,
+    /// The most recent messages, contiguous up to the tail. They are kept only while a reader is behind.
+    recent: Fifo<(Position, Message)>,
     recent_bytes: u64,
     reading: Option<ReadPurpose>,
     /// When the readers were last served, which is also when the current read started.
@@ -96,7 +97,7 @@ pub(crate) struct Stream {
     /// The most recently served reader.
     last: Option<ConsumerKey>,
     /// The position, size and time of the oldest messages.
-    head: VecDeque<(Position, u64, UnixMillis)>,
+    head: Fifo<(Position, u64, UnixMillis)>,
     /// The first position that retention has not removed.
     first: Position,
     /// Whether the age of the head must be checked.
@@ -264,6 +265,11 @@ impl Queue {
                 }
                 reader.cursor = Cursor::At(position.next());
             }
+        }
+        let end = first + stream.recent.len() as u64;
+        if stream.readers.values().all(|reader| matches!(reader.cursor, Cursor::At(at) if at.0 >= end)) {
+            stream.recent.clear();
+            stream.recent_bytes = 0;
         }
     }
 
@@ -518,7 +524,7 @@ impl Stream {
     }
 
     // Appends the messages that arrived while the head was being read, if there is no gap.
-    fn extend_head(&mut self, arrived: VecDeque<(Position, u64, UnixMillis)>) {
+    fn extend_head(&mut self, arrived: Fifo<(Position, u64, UnixMillis)>) {
         let last = self.head.back().map(|(position, ..)| *position);
         let mut arrived = arrived.into_iter().skip_while(|(position, ..)| Some(*position) <= last).peekable();
         if last.is_none_or(|last| arrived.peek().is_some_and(|(position, ..)| *position == last.next())) {

@@ -7,6 +7,7 @@
 //! The scheduler knows messages only by position, key and size. `queue::groups` reports every change of a message's
 //! [`Status`], and removes the message once its settlement is committed.
 
+mod compact;
 mod group;
 mod list;
 #[cfg(test)]
@@ -195,6 +196,7 @@ impl Scheduler {
         while let Some(&(_, index)) = self.throttled.first().filter(|(until, _)| *until <= now) {
             self.refresh(index);
         }
+        self.release_spare();
     }
 
     /// Adds a message. Returns a lower bound on the number of messages ahead of it in its group.
@@ -235,6 +237,7 @@ impl Scheduler {
         let Some(slot) = self.slots.remove(position) else { return false };
         self.count(slot.group(), slot.status(), false);
         self.refresh(slot.group());
+        self.release_spare();
         true
     }
 
@@ -376,10 +379,6 @@ impl Scheduler {
         self.by_key.remove(&group.key);
         self.expired_clocks.extend(group.has_clock.then_some(group.key));
         self.free.push(index);
-        // Return the memory of a backlog that has drained.
-        if self.by_key.is_empty() && self.groups.len() > 1024 {
-            (self.groups, self.free, self.by_key) = Default::default();
-        }
     }
 
     fn group(&self, index: GroupIndex) -> Option<&Group> {

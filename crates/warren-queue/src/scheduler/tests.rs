@@ -21,6 +21,7 @@ enum Step {
     SetLimits(GroupLimits),
     SetControl(&'static str, GroupControl),
     Wait(u64),
+    Compact,
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -48,6 +49,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (select(KEYS), control).prop_map(|(key, control)| Step::SetControl(key, control)),
         2 => select(KEYS).prop_map(|key| Step::SetControl(key, GroupControl::default())),
         3 => (0..120_u64).prop_map(Step::Wait),
+        3 => Just(Step::Compact),
     ]
 }
 
@@ -165,6 +167,7 @@ impl Model {
                 self.now.0 += ms;
                 scheduler.advance(self.now);
             }
+            Step::Compact => scheduler.compact(),
         }
         for key in KEYS {
             if self.groups.contains_key(key) && !self.is_used(key) && !self.is_throttled(key) {
@@ -199,6 +202,17 @@ impl Model {
         };
         assert_eq!(scheduler.excess().count() as u64, expected.iter().map(excess).sum::<u64>());
     }
+}
+
+#[test]
+fn a_remaining_group_does_not_keep_the_memory_of_the_others() {
+    let mut scheduler = Scheduler::new(GroupLimits::default(), RateLimiter::default(), START);
+    for number in 1..=10_000_u64 {
+        scheduler.add(Position(number), &number.to_be_bytes(), 1, Status::Ready);
+    }
+    (1..10_000).for_each(|number| assert!(scheduler.remove(Position(number))));
+    assert_eq!(scheduler.peek().map(|next| next.position), Some(Position(10_000)));
+    assert!(scheduler.groups.capacity() < 100 && scheduler.by_key.capacity() < 100);
 }
 
 proptest! {

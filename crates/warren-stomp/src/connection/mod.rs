@@ -10,11 +10,12 @@ mod subscribe;
 mod subscriptions;
 mod transactions;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use warren_types::request::{QueueDeclare, Reply, Request, Settlement};
+use warren_types::spare::Fifo;
 use warren_types::{AmqpError, DeliveryRef, Message, SubscriptionId};
 
 use self::acknowledge::{Ledger, SEPARATOR};
@@ -133,9 +134,9 @@ pub struct Connection {
     decoder: Decoder,
     /// A frame that is waiting for the login, or for capacity to publish.
     held: Option<Frame>,
-    actions: VecDeque<Action>,
+    actions: Fifo<Action>,
     /// The remaining steps of the current frame.
-    steps: VecDeque<Step>,
+    steps: Fifo<Step>,
     /// The step whose request is in flight.
     in_flight: Option<Step>,
     /// The `receipt` header of the current frame.
@@ -176,8 +177,8 @@ impl Connection {
             heart_beat: HeartBeat::default(),
             decoder: Decoder::default(),
             held: None,
-            actions: VecDeque::new(),
-            steps: VecDeque::new(),
+            actions: Fifo::default(),
+            steps: Fifo::default(),
             in_flight: None,
             receipt: None,
             subscriptions: Subscriptions::default(),

@@ -4,7 +4,6 @@
 
 mod deadlines;
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
@@ -13,6 +12,7 @@ use warren_types::connection::{
     UNWRITTEN_MAX_BYTES,
 };
 use warren_types::request::{Publish, ReturnReason};
+use warren_types::spare::Fifo;
 use warren_types::{AMQPValue, AmqpError, FieldTable, PublishToken};
 
 use self::deadlines::{DeadlineAction, Deadlines};
@@ -52,7 +52,7 @@ struct Login {
 pub struct Machine {
     connection: Connection,
     peer: Peer,
-    steps: VecDeque<Step>,
+    steps: Fifo<Step>,
     login: Option<Login>,
     deadlines: Deadlines,
     wants_input: bool,
@@ -72,7 +72,7 @@ impl Machine {
         let mut machine = Self {
             connection,
             peer,
-            steps: VecDeque::new(),
+            steps: Fifo::default(),
             login: None,
             deadlines: Deadlines::default(),
             wants_input: true,

@@ -8,11 +8,11 @@ mod requests;
 mod subscriptions;
 mod timers;
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use warren_types::connection::{Backpressure, Command, Event, Severity, Step, UNWRITTEN_MAX_BYTES};
+use warren_types::spare::Fifo;
 use warren_types::stream::{Payload, StreamCommand, StreamEvent};
 use warren_types::{AmqpError, ReplyCode};
 
@@ -42,7 +42,7 @@ pub struct Machine {
     login: Login,
     now: Duration,
     timers: Timers,
-    commands: VecDeque<StreamCommand>,
+    commands: Fifo<StreamCommand>,
     /// Output that precedes the driver's output buffer.
     shared_output: Vec<Payload>,
     /// The size of the largest frame that the client may send now.
@@ -95,7 +95,7 @@ impl Machine {
             login: Login::new(&settings),
             now: Duration::ZERO,
             timers: Timers::new(settings.handshake_timeout),
-            commands: VecDeque::new(),
+            commands: Fifo::default(),
             shared_output: Vec::new(),
             frame_limit: settings.frame_limit(settings.initial_frame_max),
             skipped_bytes: 0,

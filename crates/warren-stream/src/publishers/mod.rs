@@ -3,11 +3,12 @@
 mod chunks;
 mod ids;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use warren_types::ShortStr;
 use warren_types::request::Publish;
+use warren_types::spare::Fifo;
 use warren_types::stream::PublishCounts;
 
 use self::chunks::OpenChunk;
@@ -24,7 +25,7 @@ pub(crate) struct Publishers {
     by_id: BTreeMap<u8, Publisher>,
     open: Option<OpenChunk>,
     /// Complete chunks that have not been passed to the broker yet.
-    ready: VecDeque<Publish>,
+    ready: Fifo<Publish>,
     /// The publisher of each chunk without an outcome. Chunk numbers are never reused, unlike publisher ids.
     owners: BTreeMap<u64, u8>,
     last_number: u64,
@@ -40,7 +41,7 @@ struct Publisher {
     reference: String,
     stream: ShortStr,
     /// The chunks whose outcome has not been sent to the client, in order.
-    chunks: VecDeque<SentChunk>,
+    chunks: Fifo<SentChunk>,
 }
 
 #[derive(Debug)]
@@ -57,7 +58,7 @@ impl Publishers {
             frame_max: settings.frame_limit(settings.frame_max),
             by_id: BTreeMap::new(),
             open: None,
-            ready: VecDeque::new(),
+            ready: Fifo::default(),
             owners: BTreeMap::new(),
             last_number: 0,
             unconfirmed: 0,
@@ -76,7 +77,7 @@ impl Publishers {
     }
 
     pub(crate) fn insert(&mut self, id: u8, reference: String, stream: ShortStr) {
-        self.by_id.insert(id, Publisher { reference, stream, chunks: VecDeque::new() });
+        self.by_id.insert(id, Publisher { reference, stream, chunks: Fifo::default() });
     }
 
     /// Removes a publisher, and returns whether it existed. The outcomes of its chunks are no longer reported, because

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use warren_types::spare::release_spare_entries;
 use warren_types::{Message, PublishToken};
 
 use super::sequence::Sequence;
@@ -71,6 +72,7 @@ impl Confirms {
                 }
                 let rejected = outstanding.rejected;
                 self.tracked.remove(&token);
+                release_spare_entries(&mut self.tracked);
                 rejected
             }
         };

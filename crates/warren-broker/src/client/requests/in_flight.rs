@@ -1,12 +1,11 @@
 //! The requests that a connection has in flight. Each channel waits for its own request while the others
 //! continue.
 
-use std::collections::VecDeque;
-
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use warren_types::connection::Event;
 use warren_types::request::{Reply, Request, ReturnReason, TxCommit};
+use warren_types::spare::Fifo;
 use warren_types::{AmqpError, ChannelNumber, ReplyCode, SubscriptionId};
 
 use super::performed::{Effect, RequestResult};
@@ -35,7 +34,7 @@ pub(in crate::client) struct Requests {
     channels: Vec<(ChannelNumber, Option<SubscriptionId>)>,
     running: FuturesUnordered<std::pin::Pin<Box<dyn Future<Output = FinishedRequest> + Send>>>,
     /// Results that are held back until the client reads its earlier responses.
-    finished: VecDeque<FinishedRequest>,
+    finished: Fifo<FinishedRequest>,
     /// Whether a request in flight may have been authorized with a token that has since been replaced.
     overlaps_renewal: bool,
 }

@@ -1,12 +1,12 @@
 //! Sends a client's stored offsets to their streams. They bypass the publisher, so that an alarm does not block a
 //! consumer.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use warren_catalogue::{Access, Resource};
 use warren_types::chunk::{REFERENCE_MAX_BYTES, StoredOffset};
 use warren_types::connection::SINGLE_CHANNEL;
+use warren_types::spare::Fifo;
 use warren_types::{AmqpError, PublishToken, ReplyCode, SessionPublish, ShortStr};
 
 use super::StreamClient;
@@ -30,7 +30,7 @@ pub(super) struct HeldOffset {
 /// Offsets that wait while a backend decides whether the user may read the first one's stream.
 #[derive(Default)]
 pub(super) struct HeldOffsets {
-    offsets: VecDeque<HeldOffset>,
+    offsets: Fifo<HeldOffset>,
     pub(super) request: Option<Task<RemoteDecisions>>,
 }
 

@@ -3,9 +3,10 @@
 //! The store has them in the order of their arrival, and decodes a whole record to read one. A *pass* therefore
 //! chooses as many of the earliest messages as fit in memory, and reads them in the store's order.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use warren_proto::shard::StoredMessage;
+use warren_types::spare::Fifo;
 use warren_types::{Message, Position, PositionRange, UnixMillis};
 
 use crate::lane::LaneId;
@@ -32,7 +33,7 @@ pub(super) struct Timetable {
     loaded: BTreeMap<Key, Message>,
     loaded_bytes: u64,
     /// The messages that the current pass has not requested yet, and those of the read in flight, by position.
-    pass: VecDeque<Key>,
+    pass: Fifo<Key>,
     requested: Vec<Key>,
     /// The earliest time for a pass that no due message waits for.
     next_early_pass: UnixMillis,
@@ -124,7 +125,7 @@ impl Timetable {
         };
         let mut pass = Vec::from_iter((0..most).zip(&self.unread).take_while(is_wanted).map(|(_, key)| *key));
         pass.sort_unstable_by_key(|(_, position)| *position);
-        self.pass = pass.into();
+        *self.pass = pass.into();
     }
 
     /// Accepts the result of the read in flight. `is_complete` is false if it has stopped at its size limit.

@@ -1,6 +1,7 @@
 //! Length limits and purges in a queue with groups.
 
 use warren_message::scheduling::group_key;
+use warren_types::spare::release_spare_entries;
 use warren_types::{Message, Overflow, Position, UnixMillis};
 
 use crate::DeathReason;
@@ -98,6 +99,7 @@ impl Queue {
             Some(count) if *count > 1 => *count -= 1,
             Some(_) | None => drop(groups.admitted.remove(&key)),
         }
+        release_spare_entries(&mut groups.admitted);
     }
 
     /// Drops the oldest messages of groups that are too long, and then those of the queue.
