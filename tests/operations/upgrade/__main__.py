@@ -1,11 +1,12 @@
 """Keeps what a build stores and offers, for the tests of later builds:
 
-    WARREN_BIN=... python -m operations.upgrade NAME [--only stored|backlog|held|paired|surface]  (in tests/)
+    WARREN_BIN=... python -m operations.upgrade NAME [--only KIND]  (in tests/)
 
 writes NAME/stored.tar.xz (a data directory with one of everything), NAME/backup.tar.xz (the same as `warren
 backup` copies it), NAME/backup.xz (the same through a pipe), NAME/backlog.tar.xz (body files),
-NAME/held.tar.xz (killed in mid-write under an upgrade hold), NAME/paired.tar.xz (a primary and its standby)
-and NAME/surface.json (commands, flags, settings, routes, fields, metrics).
+NAME/held.tar.xz (killed in mid-write under an upgrade hold), NAME/paired.tar.xz (a primary and its standby),
+NAME/saved.tar.xz (saved transient messages) and NAME/surface.json (commands, flags, settings, routes, fields,
+metrics).
 A build whose format is new also gets a line in `FORMATS` of `test_stored.py`."""
 
 import argparse
@@ -33,7 +34,9 @@ from . import (
     stored_held,
     stored_history,
     stored_links,
+    stored_parking,
     stored_protocols,
+    stored_saved,
     stored_shards,
     stored_standby,
     stored_startup,
@@ -57,6 +60,7 @@ PARTS = (
     stored_takeover,
     stored_history,
     stored_alterations,
+    stored_parking,
     stored_timers,
     stored_protocols,
 )
@@ -81,6 +85,7 @@ def keep_stored(binary: Path, name: str) -> None:
         stored_shards.fill_log(node)
         stored_history.fill_log(node)
         stored_alterations.fill_log(node)
+        stored_parking.fill_log(node)
         backup = Path(directory) / "backup"
         status, said = node.ask("backup", str(backup))
         assert status == 0, said
@@ -117,6 +122,11 @@ def keep_paired(binary: Path, name: str) -> None:
         stored_standby.record(binary, Path(directory), FOLDER / name / "paired.tar.xz")
 
 
+def keep_saved(binary: Path, name: str) -> None:
+    with tempfile.TemporaryDirectory() as directory:
+        stored_saved.record(binary, Path(directory), FOLDER / name / "saved.tar.xz")
+
+
 def keep_surface(binary: Path, name: str) -> None:
     words = {"commands": surface.commands(binary) | surface.commands_of_rabbitmq(binary)}
     for section, read in (("metrics", surface.metrics), ("routes", surface.routes)):
@@ -141,6 +151,7 @@ def main() -> None:
         "backlog": keep_backlog,
         "held": keep_held,
         "paired": keep_paired,
+        "saved": keep_saved,
         "surface": keep_surface,
     }
     parser.add_argument("--only", choices=kinds)
