@@ -22,6 +22,7 @@ from . import (
     stored_held,
     stored_history,
     stored_links,
+    stored_parking,
     stored_protocols,
     stored_routing,
     stored_shards,
@@ -51,6 +52,11 @@ FORMATS = {
         stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
         stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
         stored_shards: 3, stored_takeover: 10, stored_history: 12, stored_alterations: 7,
+    },
+    "0.5.0-40c1f0f": {
+        stored: 37, stored_links: 10, stored_protocols: 11, stored_deduplication: 8, stored_timers: 5,
+        stored_startup: 5, stored_amqp10: 14, stored_streams: 8, stored_events: 3, stored_groups: 12,
+        stored_shards: 3, stored_takeover: 10, stored_history: 12, stored_alterations: 7, stored_parking: 9,
     },
 }  # fmt: skip
 
@@ -160,6 +166,7 @@ def assert_restored(node, build):
         *(stored_takeover.inspect(node) if stored_takeover in FORMATS[build] else ()),
         *(stored_history.inspect(node) if stored_history in FORMATS[build] else ()),
         *(stored_alterations.inspect(node) if stored_alterations in FORMATS[build] else ()),
+        *(stored_parking.inspect(node) if stored_parking in FORMATS[build] else ()),
     ]
     assert [(name, seen) for name, right, seen in findings if not right] == []
 
