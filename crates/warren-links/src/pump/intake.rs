@@ -69,6 +69,11 @@ impl<E: LinkEnd> Intake<E> {
         self.buffer.is_empty() && self.discarded.is_none()
     }
 
+    /// Whether the configured prefetch allows another message beside these.
+    pub(super) fn admits(&self, unconfirmed: usize) -> bool {
+        self.window.as_ref().is_none_or(|window| window.admits(unconfirmed))
+    }
+
     /// Returns the next delivery to forward.
     pub(super) fn next(&mut self) -> Result<Option<Delivery>, ClientError> {
         let Some(delivery) = self.buffer.pop_front() else {

@@ -300,8 +300,9 @@ impl<'a, R: Rules<E>, E: LinkEnd + 'a> Pump<'a, R, E> {
 
     /// Whether the link can forward another delivery.
     fn has_capacity(&self) -> bool {
-        let unconfirmed = self.outlet.ledger.unconfirmed() as u64;
-        self.rules.remaining().is_none_or(|remaining| unconfirmed < remaining)
+        let unconfirmed = self.outlet.ledger.unconfirmed();
+        self.rules.remaining().is_none_or(|remaining| (unconfirmed as u64) < remaining)
+            && self.intake.admits(unconfirmed)
             && !self.rules.is_paused()
             && self.outlet.has_capacity()
     }

@@ -36,6 +36,8 @@ struct World {
     /// The message at which the destination closes its channel, and drops its pending confirms.
     poison: Option<usize>,
     stored: Vec<usize>,
+    /// The largest number of messages that the destination has had without confirming them.
+    most_unconfirmed: usize,
     connections: usize,
     /// The number of deliveries that were unacknowledged when the source's connection ended.
     failed_deliveries: usize,
@@ -161,6 +163,8 @@ impl LinkEnd for Broker {
 
     fn publish(&mut self, message: &Message) -> u64 {
         self.sent.push(message.routing_key.to_string_lossy().parse().unwrap());
+        let world = &mut *self.world.lock();
+        world.most_unconfirmed = world.most_unconfirmed.max(self.sent.len());
         self.handled + self.sent.len() as u64
     }
 
@@ -293,6 +297,16 @@ async fn an_outage_of_the_destination_returns_no_delivery() {
     let world = link.after(|world| world.is_down = false).await;
     assert_moved(&world, 2100);
     assert_eq!((world.connections, world.most_deliveries()), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_forwards_no_more_than_its_prefetch_while_two_consumers_overlap() {
+    let link = Link::start();
+    assert_moved(&*link.after(|world| world.publish(100, 10)).await, 100);
+    assert_eq!(std::mem::replace(&mut link.world.lock().prefetch, 1002), 1000);
+    let world = link.after(|world| world.publish(3000, 10)).await;
+    assert_moved(&world, 3100);
+    assert_eq!(world.most_unconfirmed, 1000);
 }
 
 #[tokio::test(start_paused = true)]

@@ -36,6 +36,11 @@ impl Window {
         self.count
     }
 
+    /// Whether another message may be forwarded. During a change, two consumers together exceed the configured count.
+    pub(crate) fn admits(&self, unconfirmed: usize) -> bool {
+        unconfirmed < self.limit.into()
+    }
+
     /// Whether the count is below the configured one.
     pub(crate) fn is_reduced(&self) -> bool {
         self.count < self.limit
