@@ -119,7 +119,9 @@ fn shrink_histories(cluster: &Cluster, hosts: &Hosts, quota: &Quota, reports: &[
     let evictable = Vec::from_iter(measured().map(|(_, host)| host.evictable()));
     let parked = evictable.iter().copied().fold(Evictable::default(), Evictable::union).bytes;
     let all = total.saturating_add(parked);
-    quota.history_bytes.send_replace(all);
+    quota.record_histories(measured().filter_map(|(_, host)| {
+        Some((host.shard?, host.history_bytes.saturating_add(host.evictable().bytes)))
+    }));
     let Some(room) =
         status.max_bytes.map(|max| max.saturating_sub(status.used_bytes)).filter(|room| *room < all)
     else {

@@ -42,6 +42,8 @@ pub(crate) struct Quota {
     machine: Mutex<QuotaMachine>,
     /// The size of the histories that are not pinned. Every round sets it.
     pub(crate) history_bytes: watch::Sender<u64>,
+    /// The parts of `history_bytes`, as each shard's leader has last reported them.
+    history_by_shard: Mutex<BTreeMap<u32, u64>>,
     /// Separate from the node's, so that a blocked virtual host cannot delay or displace the publishes of others.
     pub(crate) abandoned: Arc<AbandonedPublishes>,
 }
@@ -54,8 +56,17 @@ impl Quota {
             created: Instant::now(),
             machine,
             history_bytes: watch::Sender::new(0),
+            history_by_shard: Mutex::default(),
             abandoned: Arc::default(),
         }
+    }
+
+    /// Records the histories of the shards that have reported in a round. A shard between two leaders keeps its size,
+    /// or a replay would take that space for free, and displace its entries.
+    pub(crate) fn record_histories(&self, reported: impl Iterator<Item = (u32, u64)>) {
+        let mut by_shard = self.history_by_shard.lock();
+        by_shard.extend(reported);
+        self.history_bytes.send_replace(by_shard.values().copied().fold(0, u64::saturating_add));
     }
 
     /// Calls `step` with the state machine and the time.
@@ -239,5 +250,21 @@ impl Quotas {
             let limits = limited.get(&quota.vhost).copied().unwrap_or_default();
             quota.update(clients, |machine, now| machine.set_limits(now, limits));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_without_a_leader_keeps_the_size_of_its_histories() {
+        let quota = Quota::new(NodeId(1), "/".to_owned());
+        let rounds = [&[(1, 300), (2, 40)][..], &[(2, 50)], &[(1, 0), (2, 50)]];
+        let totals = rounds.map(|round| {
+            quota.record_histories(round.iter().copied());
+            *quota.history_bytes.borrow()
+        });
+        assert_eq!(totals, [340, 350, 50]);
     }
 }
