@@ -200,6 +200,12 @@ fn message_groups_keep_their_guarantees() {
     );
 }
 
+/// In this seed, all nodes lose power after an ungrouped queue's early deliveries were requeued, and before their confirms.
+#[test]
+fn an_unconfirmed_early_delivery_may_end_with_its_publishers_node() {
+    assert!(pass(381, "").contains("Crashes"));
+}
+
 #[test]
 fn a_history_keeps_its_guarantees() {
     let counters = [

@@ -102,6 +102,11 @@ impl Settings {
         }
     }
 
+    /// Whether the queue can deliver a message that it has not stored yet, which it does only without groups or keys.
+    pub(super) fn may_deliver_early(&self) -> bool {
+        !self.is_quorum && self.grouping.is_none() && !self.has_message_keys
+    }
+
     pub(crate) fn name(&self) -> String {
         format!("jobs{}", self.queue)
     }

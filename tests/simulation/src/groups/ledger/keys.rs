@@ -3,6 +3,7 @@
 
 use super::outcome::Tally;
 use super::{Counter, Delivery, Ledger, Message, NEVER, OnDuplicate};
+use crate::groups::Settings;
 
 impl Ledger {
     /// Checks that the message is not delivered if it must have been removed, or must not have been enqueued.
@@ -53,7 +54,9 @@ impl Ledger {
                 message.precedes(other) || other.published.on_duplicate == Some(OnDuplicate::Cancel)
             }),
         };
-        !message.deliveries.is_empty() || (is_enqueued && message.confirmed_ms != NEVER)
+        // An early delivery has no stored message if the publisher's node fails before the confirm.
+        let may_be_early = self.queues.get(message.published.queue).is_some_and(Settings::may_deliver_early);
+        (!message.deliveries.is_empty() && !may_be_early) || (is_enqueued && message.confirmed_ms != NEVER)
     }
 
     /// Returns the earliest time at which the message may have left its queue. A cancel does not count if
