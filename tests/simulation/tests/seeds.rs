@@ -225,6 +225,12 @@ fn a_history_keeps_its_guarantees() {
     pass_until_counted("--amqp --history-policy", &["HistoryPolicies"]);
 }
 
+/// In this seed, consumers take the earlier copies of some entries between two commands for the same replay.
+#[test]
+fn a_repeated_replay_may_append_what_the_first_has_left_out() {
+    assert!(pass(467, "").contains("HistoryDuplicates"));
+}
+
 #[test]
 fn a_standby_keeps_its_guarantees() {
     pass_until_counted(

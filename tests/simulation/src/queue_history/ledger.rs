@@ -87,6 +87,8 @@ struct Replay {
     selection: Selection,
     /// False if the replay has ended at the destination's length limit.
     is_complete: bool,
+    /// Whether a second command may have followed the first, after consumers had taken earlier copies.
+    has_second_pass: bool,
 }
 
 pub(super) fn customer_tag(customer: usize) -> String {
@@ -182,11 +184,17 @@ impl Ledger {
     pub(super) fn undeleted(&mut self, deleted: QueueId, restored: QueueId, is_complete: bool) {
         self.deletions.entry(deleted).and_modify(|(_, to_ms)| *to_ms = self.trace.now_ms());
         self.count("HistoryUndeletes", 1);
-        self.replayed(restored, Selection::Deleted(deleted), is_complete);
+        self.replayed(restored, Selection::Deleted(deleted), is_complete, false);
     }
 
-    pub(super) fn replayed(&mut self, to: QueueId, selection: Selection, is_complete: bool) {
-        self.replays.push(Replay { to, selection, is_complete });
+    pub(super) fn replayed(
+        &mut self,
+        to: QueueId,
+        selection: Selection,
+        is_complete: bool,
+        has_second_pass: bool,
+    ) {
+        self.replays.push(Replay { to, selection, is_complete, has_second_pass });
     }
 
     pub(super) fn erased(&mut self, filter: &HistoryFilter) {

@@ -119,7 +119,12 @@ impl Operator {
         let commands = self.rng.of([1, 1, 2]);
         let is_complete = join_all((0..commands).map(|_| self.run_replay(to, &filter))).await.contains(&true);
         let id = self.id(to);
-        self.workload.ledger().replayed(id, Selection::Filter(filter), is_complete);
+        self.workload.ledger().replayed(
+            id,
+            Selection::Filter(filter),
+            is_complete,
+            commands > 1 && to == QUEUE,
+        );
     }
 
     /// Returns whether the destination had space for every message.

@@ -82,6 +82,7 @@ impl Ledger {
         let (mut entries, mut copies) = (BTreeSet::new(), BTreeSet::new());
         let replays = || self.replays.iter().enumerate().filter(|(_, replay)| replay.to == queue);
         for (index, replay) in replays() {
+            let start = expected.len();
             for (location, entry) in &self.entries {
                 if entry.gone_after.is_none_or(|count| index < count) && self.selects(replay, location, entry)
                 {
@@ -96,6 +97,10 @@ impl Ledger {
                         matches!(replay.selection, Selection::Deleted(_)).then_some(location),
                     ));
                 }
+            }
+            // The second command appends the entries that the first has left out.
+            if replay.has_second_pass {
+                expected.extend_from_within(start..);
             }
         }
         let mut is_exact = replays().all(|(_, replay)| replay.is_complete);
