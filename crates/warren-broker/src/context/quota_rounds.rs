@@ -113,15 +113,13 @@ fn end_round(cluster: &Cluster, hosts: &Hosts, clients: &Clients, quotas: &[Arc<
 /// Each node shrinks the histories on its own hosts by the same fraction. The oldest parked messages go after those.
 fn shrink_histories(cluster: &Cluster, hosts: &Hosts, quota: &Quota, reports: &[(NodeId, QuotaUsage)]) {
     let status = quota.status();
-    let measured =
-        || reports.iter().flat_map(|(node, report)| report.hosts.iter().map(move |host| (*node, host)));
+    let by_shard = largest_by_shard(reports);
+    let measured = || by_shard.values().copied();
     let total = measured().map(|(_, host)| host.history_bytes).fold(0, u64::saturating_add);
     let evictable = Vec::from_iter(measured().map(|(_, host)| host.evictable()));
     let parked = evictable.iter().copied().fold(Evictable::default(), Evictable::union).bytes;
     let all = total.saturating_add(parked);
-    quota.record_histories(measured().filter_map(|(_, host)| {
-        Some((host.shard?, host.history_bytes.saturating_add(host.evictable().bytes)))
-    }));
+    quota.record_histories(by_shard.iter().map(|(shard, (_, host))| (*shard, reclaimable_bytes(host))));
     let Some(room) =
         status.max_bytes.map(|max| max.saturating_sub(status.used_bytes)).filter(|room| *room < all)
     else {
@@ -146,6 +144,24 @@ fn shrink_histories(cluster: &Cluster, hosts: &Hosts, quota: &Quota, reports: &[
             send(HistoryCommand::Evict { queues: queues(), keep_bytes: share, pressure });
         }
     }
+}
+
+/// Returns one report for each shard. During a leader change, both leaders may report it.
+fn largest_by_shard(reports: &[(NodeId, QuotaUsage)]) -> BTreeMap<u32, (NodeId, &HostBytes)> {
+    let mut by_shard = BTreeMap::new();
+    for (node, report) in reports {
+        for (shard, host) in report.hosts.iter().filter_map(|host| Some((host.shard?, host))) {
+            let kept = by_shard.entry(shard).or_insert((*node, host));
+            if reclaimable_bytes(host) > reclaimable_bytes(kept.1) {
+                *kept = (*node, host);
+            }
+        }
+    }
+    by_shard
+}
+
+fn reclaimable_bytes(host: &HostBytes) -> u64 {
+    host.history_bytes.saturating_add(host.evictable().bytes)
 }
 
 /// Returns a virtual host's queues, including the deleted ones that have a history.
@@ -186,4 +202,19 @@ async fn measure(hosts: &Hosts, vhosts: Arc<[(String, bool)]>) -> Vec<std::vec::
         }
     });
     join_all(requests).await.into_iter().flatten().map(Vec::into_iter).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_that_two_leaders_report_counts_once_with_its_larger_size() {
+        let reports = [(1, 1, 80), (2, 1, 30), (3, 2, 5)].map(|(node, shard, history_bytes)| {
+            let hosts = vec![HostBytes { shard: Some(shard), history_bytes, ..HostBytes::default() }];
+            (NodeId(node), QuotaUsage { hosts, ..QuotaUsage::default() })
+        });
+        let kept = largest_by_shard(&reports).into_values().map(|(node, host)| (node, host.history_bytes));
+        assert_eq!(Vec::from_iter(kept), [(NodeId(1), 80), (NodeId(3), 5)]);
+    }
 }
