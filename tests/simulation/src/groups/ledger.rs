@@ -115,6 +115,8 @@ pub(crate) struct Failover {
 
 struct Message {
     id: MessageId,
+    /// The publisher's node.
+    host: Host,
     published: Published,
     sent_ms: u64,
     confirmed_ms: u64,
@@ -232,13 +234,14 @@ impl Ledger {
         key_of(self.keys.get(&rng.range(oldest, count))?.first()?)
     }
 
-    pub(super) fn published(&mut self, id: MessageId, published: Published) {
+    pub(super) fn published(&mut self, id: MessageId, host: Host, published: Published) {
         self.trace.record(format_args!("published {id}: {published:?}"));
         if let Some(key) = published.key {
             self.keys.entry(key).or_default().push(id);
         }
         let (sent_ms, deliveries) = (self.trace.now_ms(), Vec::new());
-        let message = Message { id, published, sent_ms, confirmed_ms: NEVER, settled_ms: NEVER, deliveries };
+        let message =
+            Message { id, host, published, sent_ms, confirmed_ms: NEVER, settled_ms: NEVER, deliveries };
         self.messages.insert(id, message);
     }
 

@@ -115,7 +115,7 @@ impl Publisher {
         let is_saturating = self.workload.context.controls.saturate.load(Ordering::Relaxed);
         let is_large = is_saturating && self.in_flight.len() <= WINDOW;
         let body = self.id.body(if is_large { SATURATING_BODY_BYTES } else { 16 + self.rng.index(100) });
-        self.workload.ledger().published(self.id, published);
+        self.workload.ledger().published(self.id, connection.host, published);
         let publish =
             Publish { exchange: "", key: &settings.name(), priority, headers: &headers, expires_in_ms: None };
         connection.client.publish(publish, &body).await

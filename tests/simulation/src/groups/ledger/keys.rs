@@ -55,8 +55,11 @@ impl Ledger {
             }),
         };
         // An early delivery has no stored message if the publisher's node fails before the confirm.
-        let may_be_early = self.queues.get(message.published.queue).is_some_and(Settings::may_deliver_early);
-        (!message.deliveries.is_empty() && !may_be_early) || (is_enqueued && message.confirmed_ms != NEVER)
+        let may_be_unstored =
+            self.queues.get(message.published.queue).is_some_and(Settings::may_deliver_early)
+                && self.deliveries_of(message).all(|delivery| delivery.sequence.is_none())
+                && self.history.had_fault_since(message.host, message.sent_ms);
+        (!message.deliveries.is_empty() && !may_be_unstored) || (is_enqueued && message.confirmed_ms != NEVER)
     }
 
     /// Returns the earliest time at which the message may have left its queue. A cancel does not count if

@@ -98,9 +98,11 @@ impl Ledger {
                     ));
                 }
             }
-            // The second command appends the entries that the first has left out.
+            // The second command appends the entries that the first has left out, because an earlier replay had copied them.
             if replay.has_second_pass {
-                expected.extend_from_within(start..);
+                let (earlier, own) = expected.split_at(start);
+                let left_out = Vec::from_iter(own.iter().copied().filter(|order| earlier.contains(order)));
+                expected.extend(left_out);
             }
         }
         let mut is_exact = replays().all(|(_, replay)| replay.is_complete);
